@@ -18,11 +18,13 @@ TESTBED ?= up 5
 # make test TESTS=tests/unit/gossip; make test-all SUBJECT="libvirt or cloud_init" (words in paths and names)
 TESTS ?= tests
 SUBJECT ?=
+# make test-all PART="testbed guests"; tests/parts.py lists the parts
+PART ?=
 # make test-all RESUME=1 leaves out what passed when the same tests last ran
 RESUME ?=
 # Tests also wait, so two workers would leave two cores partly idle. Each worker takes seconds to start.
 test test-clock: WORKERS ?= 3
-test-medium test-all: WORKERS ?= 4
+test-medium: WORKERS ?= 4
 # make test-clock CLOCK_TESTS=tests/unit/cli; simulations have a calendar of their own
 CLOCK_TESTS ?= tests/unit tests/fuzz
 # make test-newcomer CONDA_PYTHON=python=3.14; "python" is conda-forge's newest, and empty means Debian's
@@ -67,9 +69,10 @@ test-medium: ## longer tests and those with engines; ENGINES=install installs mi
 	@tools/bootstrap dev
 	@$(WITH_ENGINES) $(PYTEST) --tier medium --durations=10 $(TESTS)
 
-test-all: ## quick, medium and slow tests (hours); TESTS=FOLDER or SUBJECT=WORD selects, RESUME=1 continues
+test-all: ## quick, medium and slow tests (hours); PART=NAME, TESTS=FOLDER or SUBJECT=WORD selects, RESUME=1 continues
 	@tools/bootstrap dev
-	@$(WITH_ENGINES) $(PYTEST) $(if $(filter-out 0 no,$(RESUME)),--resume,--journal) $(TESTS)
+	@$(WITH_ENGINES) $(PYTHON_BIN) -m tests.run_all $(addprefix --part=,$(PART)) --subject="$(SUBJECT)" \
+		--workers=$(WORKERS) $(if $(filter-out 0 no,$(RESUME)),--resume) $(TESTS)
 
 test-clock: ## the quick unit tests, run a year from now, in another time zone and language
 	@tools/bootstrap dev

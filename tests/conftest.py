@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import gc
 from collections import Counter
-from functools import lru_cache
+from functools import cache
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -18,9 +19,10 @@ from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadGroupScheduling
 
 from tests.engines import bring
+from tests.journal import Journal
 from tests.left_out import LEFT_OUT, leave_out
 from tests.loop import Loop
-from tests.resume import Journal
+from tests.parts import part_of
 from tests.tiers import COMMANDS, Tiers
 
 # How fast a loaded machine makes examples is no property of what is tested. `make fuzz` tries many more.
@@ -40,21 +42,27 @@ def pytest_asyncio_loop_factories() -> dict[str, type[Loop]]:
     return {"usual": Loop}
 
 
-@lru_cache
+@cache
 def _missing(engine: str) -> str:
     return bring.missing(engine)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=COMMANDS, help="run only the tests of this tier")
-    parser.addoption("--journal", action="store_true", help="note which tests pass, for --resume")
-    parser.addoption("--resume", action="store_true", help="leave out the tests in the journal")
+    parser.addoption("--part", help="run only the tests of this part of `make test-all`")
+    parser.addoption("--journal", type=Path, help="note results in this file, and leave out what has passed")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(Tiers())
-    if config.getoption("--journal") or config.getoption("--resume"):
+    if config.getoption("--journal"):
         config.pluginmanager.register(Journal(config))
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    if (part := config.getoption("--part")) and collection_path.is_file():
+        return part_of(collection_path.relative_to(config.rootpath)).name != part or None
+    return None
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -75,14 +83,22 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
             leave_out(name, problem)
 
 
-class _Grouped(LoadGroupScheduling):  # type: ignore[misc] # xdist has no types
-    """Keeps what shares an engine or a testbed on one worker.
+@cache
+def _shares_a_fixture(file: Path) -> bool:
+    """Read the source, because the process that hands out tests knows only their names."""
+    return 'fixture(scope="module")' in file.read_text(encoding="utf-8")
 
-    The marks of groups are not seen here: xdist 3.8 writes them into names that pytest 9 no longer reads.
+
+class _Grouped(LoadGroupScheduling):  # type: ignore[misc] # xdist has no types
+    """Keeps what shares an engine, a testbed or a fixture on one worker, so that it is built once.
+
+    The mark `xdist_group` has no effect: xdist 3.8 writes it into names that pytest 9 no longer reads.
     """
 
     def _split_scope(self, nodeid: str) -> str:
-        return next((folder for folder in _TOGETHER if nodeid.startswith(folder)), nodeid)
+        file = nodeid.partition("::")[0]
+        scope = file if _shares_a_fixture(self.config.rootpath / file) else nodeid
+        return next((folder for folder in _TOGETHER if file.startswith(folder)), scope)
 
     def mark_test_complete(self, node: Any, item_index: int, duration: float = 0) -> None:
         """Drop what is done: after each test xdist counts all that a worker has, thousands in the end."""

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import signal
-import subprocess
 import sys
 from collections.abc import Sequence
 
+from tests.child import run_to_end
 from tests.engines.bring import brought
 from tests.engines.table import ENGINES, wanted
 
@@ -35,14 +34,8 @@ def _list() -> int:
 
 def _run(command: Sequence[str]) -> int:
     with brought() if wanted() else contextlib.nullcontext():
-        return _wait(subprocess.Popen(command))
-
-
-def _wait(child: subprocess.Popen[bytes]) -> int:
-    """Wait for a command; Ctrl-C reaches it by the terminal, and the engines go only after it."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.signal(signal.SIGTERM, lambda *_: child.terminate())
-    return child.wait()
+        code, _ = run_to_end(command)
+        return code
 
 
 if __name__ == "__main__":

@@ -10,8 +10,6 @@ from tests.leftovers import processes_that_mention
 from tools.space import Member, Space, SpaceError
 from tools.space.space import until
 
-pytestmark = pytest.mark.xdist_group("demo")
-
 PAYLOAD = "#!/bin/sh\nsleep 600\n"
 TARGET = """
 [targets.sleepy]

@@ -11,7 +11,7 @@ from tests.integration.deploy.celery_site import MARKS, SECONDS, bare_hosts
 from tests.integration.pages.blocks import ROOT, Block, blocks_of
 from tools.space.space import until
 
-pytestmark = [*MARKS, pytest.mark.timeout(1800), pytest.mark.xdist_group("recipes")]
+pytestmark = [*MARKS, pytest.mark.timeout(1800)]
 WELL = "vacnet health --space"
 SERVERS = """
 import asyncore, http.server, json, os, smtpd, threading

@@ -7,7 +7,7 @@ import pytest
 from tests.integration.testbed.stage import EMPTY, PATIENCE_SECONDS, WAITS, Stage, doubled, state_at, works
 from tools.testbed.node import Node
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker")]
 
 HEAL_SECONDS = 15.0
 """Promised: tables are equal within 15 s of healing."""

@@ -15,7 +15,7 @@ from tools.space.settings import write_keys
 from tools.testbed.testbed import RELEASE
 from vacnet.api.client import ClientError
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker")]
 
 
 @pytest.mark.slow

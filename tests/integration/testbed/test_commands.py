@@ -25,7 +25,7 @@ from tools.testbed.__main__ import main
 from tools.testbed.node import NodePlan, Plan
 from tools.testbed.testbed import directory_of
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker")]
 
 Do = Callable[..., str]
 NODES = 5

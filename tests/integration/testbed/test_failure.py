@@ -12,7 +12,7 @@ import pytest
 
 from tools.space.space import CHECKOUT
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker")]
 
 BROKEN = """
 from tests.integration.testbed import conftest

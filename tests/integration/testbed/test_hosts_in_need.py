@@ -16,7 +16,7 @@ from tools.testbed.inside import init
 from vacnet.api.client import ClientError
 from vacnet.api.space import MachineState
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker")]
 
 DISK_MIB = 128
 DAY_SECONDS = 86400

@@ -7,7 +7,7 @@ import pytest
 from tests.integration.testbed.stage import PATIENCE_SECONDS, Stage, state_at, works
 from tools.testbed.settings import write_peers
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker")]
 
 JOIN_SECONDS = 5.0
 """Promised: a hypervisor new in one peers file is in the space within 5 s."""

@@ -10,7 +10,7 @@ import pytest
 from tests.integration.testbed.stage import PATIENCE_SECONDS, Stage, works
 from tools.testbed import Node
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.timeout(2400), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker"), pytest.mark.timeout(2400)]
 
 MANY = 1000
 MANY_SECONDS = 1800.0

@@ -14,7 +14,7 @@ from tests.integration.testbed.stage import PATIENCE_SECONDS
 from tools.space.space import CHECKOUT, until
 from tools.testbed import Testbed, down
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker")]
 
 COMMAND = "-m tools.testbed"
 

@@ -16,7 +16,6 @@ from vacnet.config.key_file import format_key
 pytestmark = [
     pytest.mark.engine("docker"),
     pytest.mark.engine("ansible"),
-    pytest.mark.xdist_group("testbed"),
     pytest.mark.slow,  # each run of the playbook asks the nodes some ten times, one after the other
     pytest.mark.timeout(1800),
 ]

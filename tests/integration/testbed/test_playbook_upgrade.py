@@ -18,7 +18,6 @@ from tests.integration.testbed.stage import PATIENCE_SECONDS, WAITS, Stage, mach
 pytestmark = [
     pytest.mark.engine("docker"),
     pytest.mark.engine("ansible"),
-    pytest.mark.xdist_group("testbed"),
     pytest.mark.slow,  # a package is made, and installed on five nodes, one after the other
     pytest.mark.timeout(3000),
     pytest.mark.parametrize("own_stage", [NODES], indirect=True),

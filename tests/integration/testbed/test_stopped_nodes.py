@@ -9,7 +9,7 @@ import pytest
 from tests.integration.testbed.stage import EMPTY, PATIENCE_SECONDS, Stage, doubled, machines, state_at, works
 from tools.testbed import Node, TestbedError
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.timeout(900), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker"), pytest.mark.timeout(900)]
 
 PAUSE_SECONDS = 60.0
 BACK_SECONDS = 5.0

@@ -7,7 +7,7 @@ import pytest
 from tests.integration.testbed.stage import PATIENCE_SECONDS, WAITS, Stage
 from tests.unit.cli.terminal import terminal
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker")]
 
 
 @pytest.mark.slow

@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.testbed.stage import EMPTY, PATIENCE_SECONDS, WAITS, Stage, doubled, machines, works
 
-pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
+pytestmark = [pytest.mark.engine("docker")]
 
 WINDOWS = 4
 HEARD_SECONDS = 1.0

@@ -1,0 +1,99 @@
+"""What `make test-all` runs: pytest for each part in turn, and then a table of their results and times."""
+
+from __future__ import annotations
+
+import argparse
+import hashlib
+import os
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from pytest import ExitCode  # noqa: PT013 (this is no test)
+
+from tests.child import run_to_end
+from tests.journal import passed_in
+from tests.parts import PARTS, Part, part_of
+
+JOURNALS = Path(".pytest_cache/journals")
+
+
+def main(arguments: Sequence[str]) -> int:
+    options = _parse(arguments)
+    journal = _journal(options)
+    passed_earlier = passed_in(journal)
+    results = list(_run_parts(options, journal))
+    print()
+    for part, code, seconds in results:
+        print(f"{part.name:12} {'passed' if code == ExitCode.OK else 'FAILED'} {seconds / 60:6.1f} min")
+    if passed_earlier:
+        print(f"Left out because they passed in an earlier run: {len(passed_earlier)}")
+    elif not results:
+        print("No test was selected.")
+        return ExitCode.NO_TESTS_COLLECTED
+    failure = next((code for _, code, _ in results if code != ExitCode.OK), ExitCode.OK)
+    if failure:
+        print("To run only the tests that have not passed, add RESUME=1 to the command.")
+    else:  # or resuming next week would pass without running anything
+        journal = journal.replace(journal.with_suffix(".complete.tsv"))
+    print(f"Each test's seconds and result: {journal}")
+    return failure
+
+
+def _parse(arguments: Sequence[str]) -> argparse.Namespace:
+    names = [part.name for part in PARTS]
+    parser = argparse.ArgumentParser(prog="make test-all", description=__doc__)
+    parser.add_argument("tests", nargs="+", help="folders, files or single tests")
+    parser.add_argument("--part", action="append", choices=names, dest="parts")
+    parser.add_argument("--subject", default="")
+    parser.add_argument("--workers", help="instead of each part's own number")
+    parser.add_argument("--resume", action="store_true")
+    options, options_of_pytest = parser.parse_known_args(arguments)
+    for test in options.tests:
+        if not _path_of(test).exists():  # with workers, pytest would only say that it has found no tests
+            parser.error(f"there is no {_path_of(test)}")
+    options.for_pytest = options_of_pytest
+    options.tests = [test.rstrip("/") for test in options.tests]
+    options.parts = options.parts or names
+    return options
+
+
+def _journal(options: argparse.Namespace) -> Path:
+    """Return the journal of this selection, so that a short run does not erase that of a long one."""
+    selection = repr([options.tests, options.parts, options.subject])
+    journal = JOURNALS / f"{hashlib.sha256(selection.encode()).hexdigest()[:8]}.tsv"
+    JOURNALS.mkdir(parents=True, exist_ok=True)
+    journal.open("ab" if options.resume else "wb").close()
+    return journal
+
+
+def _run_parts(options: argparse.Namespace, journal: Path) -> Iterator[tuple[Part, int, float]]:
+    """Run the parts that have selected tests, and yield each with its exit code and seconds."""
+    for part in PARTS:
+        tests = [test for test in options.tests if _overlaps(test, part)]
+        if part.name not in options.parts or not tests:
+            continue
+        print(f"\n=== part {part.name}", flush=True)
+        command = [sys.executable, "-m", "pytest", f"-n{options.workers or part.workers}", "--dist=loadgroup"]
+        command += [f"--part={part.name}", f"--journal={journal}", "--durations=10", "-k", options.subject]
+        began = time.monotonic()
+        code, was_interrupted = run_to_end([*command, *options.for_pytest, *tests])
+        if was_interrupted:
+            yield part, ExitCode.INTERRUPTED, time.monotonic() - began
+            return
+        if code != ExitCode.NO_TESTS_COLLECTED:
+            yield part, code, time.monotonic() - began
+
+
+def _path_of(test: str) -> Path:
+    return Path(os.path.relpath(test.partition("::")[0]))
+
+
+def _overlaps(test: str, part: Part) -> bool:
+    path = _path_of(test)
+    return part_of(path) is part or any(Path(listed).is_relative_to(path) for listed in part.paths)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
