@@ -15,10 +15,11 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from tools.demo.clock import Clock
 from tools.demo.models import MODELS, Site
 from tools.demo.picture import COLUMNS_MAX, drawable, picture, preview
 from tools.demo.screen import screen
-from tools.demo.server import LEASE_SECONDS, Work, serving
+from tools.demo.server import Work, serving
 from tools.demo.story import Action, Observation, Story
 from tools.demo.summary import Workers, read, summary, verdict
 from tools.space import Space
@@ -30,8 +31,6 @@ BROKEN_FACTORY = 3
 """Where `faulty` fails; the last one where there are fewer."""
 TILES_PER_FACTORY = 60
 """Each of the two batches takes half a minute or so with four processors a factory."""
-MACHINE_SECONDS_MAX = 120
-"""As in the demo's pipe."""
 INTERRUPTED = 130
 """The exit code of a program that Ctrl-C ended, by shell convention."""
 UNBROKEN = 1 << 16
@@ -41,7 +40,6 @@ _SETTINGS = """\
 [pipes.demo]
 vacuum_pipe_url = "{address}/vacuum-pipe.json"
 target_share = 1
-max_wallclock_seconds = {longest:.0f}
 {site.pipe}
 
 [targets.demo-faulty]
@@ -63,8 +61,6 @@ class Options:
     """0: as many as fit the number of factories."""
     rough: bool = False
     processors: int = 4
-    patience: float = 1.0
-    """For a busy host: how many times longer than usual a phase, a machine and a tile may take."""
     out: Path = OUT
 
 
@@ -78,18 +74,15 @@ def run(options: Options) -> int:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda _number, _frame: stop.set())
     tiles = options.tiles or TILES_PER_FACTORY * options.factories
-    work = Work(
-        picture(options.seed, tiles, rough=options.rough),
-        lease_seconds=LEASE_SECONDS * max(1.0, options.patience),
-    )
+    work, clock = Work(picture(options.seed, tiles, rough=options.rough)), Clock()
     directory = Path(tempfile.mkdtemp(prefix="vacnet-demo-"))
     try:
         with (
             MODELS[options.model](directory) as site,
-            serving(work, site.address, site.python) as address,
+            serving(work, site.address, site.python, clock.now) as address,
             _make_space(options, directory, site, address) as space,
         ):
-            failure = _play(space, work, stop, options.patience * site.patience)
+            failure = _play(space, work, clock, stop, site.patience)
             space.stop()
             return _report(options, space, work, failure=failure, interrupted=stop.is_set())
     finally:
@@ -98,14 +91,13 @@ def run(options: Options) -> int:
 
 def _make_space(options: Options, directory: Path, site: Site, address: str) -> Space:
     broken = min(BROKEN_FACTORY, options.factories)
-    longest = MACHINE_SECONDS_MAX * max(1.0, options.patience)
-    fragment = _SETTINGS.format(address=address, site=site, broken=broken, longest=longest)
+    fragment = _SETTINGS.format(address=address, site=site, broken=broken)
     return Space.make(
         directory, options.factories, name=site.space, processors=options.processors, fragment=fragment
     )
 
 
-def _play(space: Space, work: Work, stop: threading.Event, patience: float) -> str:
+def _play(space: Space, work: Work, clock: Clock, stop: threading.Event, patience: float) -> str:
     """Start the factories and play the story until it ends or is stopped; return what failed."""
     for member in space.members:
         member.start()
@@ -113,7 +105,8 @@ def _play(space: Space, work: Work, stop: threading.Event, patience: float) -> s
     with screen(work.canvas) as shown:
         while not story.ended and not stop.is_set():
             seen = _observe(space, work)
-            action = story.advance(seen, time.monotonic())
+            clock.tick()
+            action = story.advance(seen, clock.now())
             if action is not None:
                 _act(action, space, work)
                 seen = _observe(space, work)

@@ -1,6 +1,7 @@
 """The demo's work, and what it serves over HTTP: the pipe and user data of `conf/demo/`, and the queue.
 
 POST /queue/take?machine=UUID              200 with a task, or 204: no more work
+POST /queue/tiles/NUMBER?machine=UUID      200: the machine has made progress, so its lease is renewed
 PUT  /queue/tiles/NUMBER?machine=UUID      200: the pixels, three bytes each
 """
 
@@ -10,7 +11,7 @@ import json
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -21,7 +22,7 @@ from urllib.parse import parse_qs, urlsplit
 from tools.demo.picture import Canvas, Picture
 
 LEASE_SECONDS = 30.0
-"""A tile takes two seconds; on a host with many machines to a core, several times that."""
+"""A tile goes to another machine after so long without progress."""
 PACE_SECONDS = 2.0
 """A tile takes at least this long, so that the story is as long on a large host as on two cores."""
 FILES = Path(__file__).parents[2] / "conf/demo"
@@ -35,9 +36,9 @@ BODY_BYTES_MAX = 16 << 20
 class WorkQueue:
     """Tiles with leases: one that is not returned in time is queued again. `now` is monotonic time."""
 
-    def __init__(self, lease_seconds: float = LEASE_SECONDS) -> None:
+    def __init__(self) -> None:
         """Start empty."""
-        self._lease_seconds = lease_seconds
+        self.renewals = 0
         self.takers: Counter[str] = Counter()
         """How many tiles each machine was given."""
         self.turned_away: Counter[str] = Counter()
@@ -64,9 +65,15 @@ class WorkQueue:
             self.turned_away[machine] += 1
             return None
         tile = self.waiting.popleft()
-        self.leases[tile] = now + self._lease_seconds
+        self.leases[tile] = now + LEASE_SECONDS
         self.takers[machine] += 1
         return tile
+
+    def renew(self, tile: int, now: float) -> None:
+        """Note that a machine has made progress with a tile."""
+        self.renewals += 1
+        if tile in self.leases:
+            self.leases[tile] = now + LEASE_SECONDS
 
     def finish(self, tile: int) -> bool:
         """Mark a tile as done; False if another machine has finished it, after its lease ended."""
@@ -90,19 +97,19 @@ class Progress:
     """Tiles of both batches, whether or not they are in the queue yet."""
     drained: bool
     takers: int
+    renewals: int = 0
+    """How often machines have reported progress within a tile."""
 
 
 class Work:
     """A picture to render, in two batches; several threads may use it."""
 
-    def __init__(
-        self, picture: Picture, pace_seconds: float = PACE_SECONDS, lease_seconds: float = LEASE_SECONDS
-    ) -> None:
+    def __init__(self, picture: Picture, pace_seconds: float = PACE_SECONDS) -> None:
         """Start with an empty queue: `add_batch` fills it."""
         self._tiles = picture.tiles
         self._picture = picture
         self._pace_seconds = pace_seconds
-        self._queue = WorkQueue(lease_seconds)
+        self._queue = WorkQueue()
         self._lock = threading.Lock()
         self.canvas = Canvas()
 
@@ -119,6 +126,10 @@ class Work:
             return None
         return self._picture.task(self._tiles[number]) | {"pace_seconds": self._pace_seconds}
 
+    def renew(self, number: int, now: float) -> None:
+        with self._lock:
+            self._queue.renew(number, now)
+
     def hand_in(self, number: int, pixels: bytes) -> bool:
         """Put a rendered tile on the picture; False if it is unknown or has the wrong size."""
         tile = self._tiles.get(number)
@@ -133,7 +144,7 @@ class Work:
         with self._lock:
             queue = self._queue
             counts = len(queue.waiting), len(queue.leases), len(queue.done), len(self._tiles)
-            return Progress(*counts, queue.drained, len(queue.takers))
+            return Progress(*counts, queue.drained, len(queue.takers), queue.renewals)
 
     def takers(self) -> Mapping[str, int]:
         """Return the machines that got work, each with how many tiles it was given."""
@@ -150,17 +161,20 @@ class _Server(ThreadingHTTPServer):
     daemon_threads = True
     request_queue_size = 128
 
-    def __init__(self, work: Work, host: str, python: str) -> None:
+    def __init__(self, work: Work, host: str, python: str, now: Callable[[], float]) -> None:
         super().__init__((host, 0), _Handler)
         self.work = work
         self.python = python
+        self.now = now
         self.address = f"http://{host}:{self.server_port}"
 
 
 @contextmanager
-def serving(work: Work, host: str = "127.0.0.1", python: str = FILES_PYTHON) -> Iterator[str]:
+def serving(
+    work: Work, host: str = "127.0.0.1", python: str = FILES_PYTHON, now: Callable[[], float] = time.monotonic
+) -> Iterator[str]:
     """Serve on an address of this host; yield the server's URL."""
-    server = _Server(work, host, python)
+    server = _Server(work, host, python, now)
     thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.1}, daemon=True)
     thread.start()
     try:
@@ -184,14 +198,15 @@ class _Handler(BaseHTTPRequestHandler):
         self._answer(HTTPStatus.OK, text.replace(FILES_PYTHON, self.server.python).encode())
 
     def do_POST(self) -> None:
-        """Give a machine a task."""
+        """Give a machine a task, or renew its lease."""
         url = urlsplit(self.path)
         machine = parse_qs(url.query).get("machine", [""])[0]
-        if url.path != "/queue/take" or not machine:
+        if (number := url.path.removeprefix("/queue/tiles/")).isdecimal():
+            self.server.work.renew(int(number), self.server.now())
+            self._answer(HTTPStatus.OK)
+        elif url.path != "/queue/take" or not machine:
             self._answer(HTTPStatus.NOT_FOUND)
-            return
-        task = self.server.work.take(machine, time.monotonic())
-        if task is None:
+        elif (task := self.server.work.take(machine, self.server.now())) is None:
             self._answer(HTTPStatus.NO_CONTENT)
         else:
             self._answer(HTTPStatus.OK, json.dumps(task).encode())

@@ -1,8 +1,8 @@
 """The demo's story: what one sees, phase after phase, and what is done when a phase begins.
 
-A phase ends when what it describes is seen. If that takes longer than `seconds_max`, counted again from
-each tile that is rendered (a slow host is no failure), the story says so and closes. Its only actions are a
-site's own: work enters the queue, and in the end the admin drains. Everything else the space does by itself.
+A phase ends when what it describes is seen. If `seconds_max` pass on the demo's clock without that, and
+without any progress on a tile, the story says so and closes. Its only actions are a site's own: work enters
+the queue, and in the end the admin drains. Everything else the space does by itself.
 """
 
 from __future__ import annotations
@@ -188,9 +188,9 @@ class Story:
         self._patience = patience
         self._index = -1
         self._begin: Observation | None = None
-        self._done = 0
+        self._steps = 0
         self._since = 0.0
-        """When the phase began or a tile was rendered last."""
+        """When the phase began or a machine last made progress."""
         self.caption = ""
         """The text that is shown below the table."""
         self.failure = ""
@@ -203,8 +203,8 @@ class Story:
 
     def advance(self, seen: Observation, now: float) -> Action | None:
         """Go on if the phase is over: return the action of the new one; None while nothing changes."""
-        if seen.progress.done != self._done:
-            self._done, self._since = seen.progress.done, now
+        if (steps := seen.progress.done + seen.progress.renewals) != self._steps:
+            self._steps, self._since = steps, now
         following = self._next_index(seen, now)
         if following == self._index:
             return None

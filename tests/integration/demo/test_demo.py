@@ -14,16 +14,11 @@ import pytest
 from tests.leftovers import processes_that_mention
 from tools.space.space import until
 
-pytestmark = [pytest.mark.xdist_group("demo")]
-
-PATIENCE = 15
-"""Its tiles are work for a processor, and other tests run beside it."""
-
 
 @contextmanager
 def _demo(place: Path, out: Path, *words: str) -> Iterator[subprocess.Popen[str]]:
     """Run the demo; it ends with the block in any case."""
-    options = ["--out", str(out), "--rough", "--patience", str(PATIENCE), *words]
+    options = ["--out", str(out), "--rough", *words]
     demo = subprocess.Popen(
         [sys.executable, "-m", "tools.demo", *options],
         env=os.environ | {"TMPDIR": str(place)},

@@ -17,7 +17,6 @@ from tools.demo import models
 from tools.demo.models import LEFT_OUT
 from tools.space.space import until
 
-pytestmark = [pytest.mark.xdist_group("demo")]
 needs_engine = pytest.mark.engine("docker")
 
 
@@ -75,7 +74,7 @@ def _left(api: APIClient, temporary: Path) -> list[object]:
 def test_the_demo_in_containers_agrees_and_leaves_nothing(
     engine: Daemon, api: APIClient, place: Path, tmp_path: Path
 ) -> None:
-    with _demo(engine, place / "demo", tmp_path, "--tiles", "24", "--rough", "--patience", "15") as demo:
+    with _demo(engine, place / "demo", tmp_path, "--tiles", "24", "--rough") as demo:
         said, _ = demo.communicate()
     assert demo.returncode == 0, said
     summary = (tmp_path / "summary.txt").read_text()

@@ -38,6 +38,7 @@ def test_a_worker_renders_all_tiles_and_says_so(tmp_path: Path) -> None:
     done = work.progress().done
     assert message == f"200 rendered {done} tiles"
     assert 0 < done == work.takers()["m1"]
+    assert work.progress().renewals > 0
     assert (tmp_path / "job_started").exists()
     assert (tmp_path / "heartbeat").exists()
 

@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from tests.support.answer_builders import make_factory, make_target, make_view
 from tools.demo.server import Progress
 from tools.demo.story import STORY, WORKER, Action, Observation, Story
@@ -28,12 +30,13 @@ def test_what_was_not_seen_is_not_told_the_story_breaks_off_and_still_drains() -
     assert story.failure == "the phase 'probing' was not over after 20 s"
 
 
-def test_a_slow_host_is_waited_for_as_long_as_tiles_are_rendered() -> None:
+@pytest.mark.parametrize("step", ["done", "renewals"])
+def test_a_slow_host_is_waited_for_as_long_as_tiles_are_rendered(step) -> None:
     story, working = Story(STORY[3:]), replace(NOTHING_YET, waiting=9, leased=1, drained=False)
     for done in range(100):
-        story.advance(_seen(_target(), replace(working, done=done)), 30.0 * done)
+        story.advance(_seen(_target(), replace(working, **{step: done})), 30.0 * done)
     assert story.failure == ""
-    story.advance(_seen(_target(), replace(working, done=99)), 30.0 * 99 + 41)
+    story.advance(_seen(_target(), replace(working, **{step: 99})), 30.0 * 99 + 41)
     assert story.failure == "the phase 'shares' was not over after 40 s"
 
 

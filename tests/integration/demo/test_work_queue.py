@@ -43,3 +43,12 @@ def test_takers_are_machines_that_got_work_and_nobody_else() -> None:
     queue.take("two", now=0.0)
     assert dict(queue.takers) == {"one": 2}
     assert dict(queue.turned_away) == {"two": 1}
+
+
+def test_a_tile_stays_with_a_slow_machine_that_reports_progress() -> None:
+    queue = WorkQueue()
+    queue.add([7])
+    queue.take("slow", 0.0)
+    queue.renew(7, LEASE_SECONDS - 1)
+    assert queue.take("other", LEASE_SECONDS + 1) is None
+    assert queue.take("other", 2 * LEASE_SECONDS) == 7
