@@ -70,9 +70,12 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     item.extra_keyword_matches.update(marker.args[0] for marker in item.iter_markers("engine"))
 
 
-def pytest_collection_finish() -> None:
-    """Keep what was collected out of each later search for garbage: it stays to the end anyway."""
-    gc.freeze()
+def pytest_collection_finish(session: pytest.Session) -> None:
+    gc.freeze()  # what was collected stays to the end, so no search for garbage needs to look at it
+    if not session.config.option.collectonly:
+        # Install engines now: later, a fixture may have left the network through which packages come.
+        for name in sorted({mark.args[0] for item in session.items for mark in item.iter_markers("engine")}):
+            _missing(name)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

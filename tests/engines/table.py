@@ -63,7 +63,7 @@ class Engine:
     start: Start | None = None
     """Start it under a directory and give the environment that leads to it; None: nothing to start."""
     on_demand: bool = False
-    """Installed by the first test that needs it, not before the run: only slow tests do."""
+    """Installed only if a selected test needs it: only slow tests do."""
 
 
 ENGINES: Mapping[str, Engine] = {

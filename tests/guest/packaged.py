@@ -15,9 +15,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.guest.debian import cached, cached_image, run
+from tests.package import built_package
 
-_TOP = Path(__file__).parents[2]
-_PACKED = ("vacnet", "conf", "tools/deb", "tools/package", "requirements/run.txt")
 LATER = "later.deb"
 """This checkout's package, in the guest's /root. The one that is installed only has an earlier version."""
 
@@ -28,28 +27,17 @@ def packaged_image() -> Path:
     Raises:
         OSError: something it takes is unavailable.
     """
-    guest = cached_image()
-    digest = hashlib.blake2b(guest.name.encode() + Path(__file__).read_bytes(), digest_size=8)
-    for file in _packed_files():
-        digest.update(file.read_bytes())
-    return cached(f"packaged-{digest.hexdigest()}", lambda home: _build(home, guest))
+    guest, package = cached_image(), built_package()
+    digest = hashlib.blake2b(bytes(guest) + bytes(package) + Path(__file__).read_bytes(), digest_size=8)
+    return cached(f"packaged-{digest.hexdigest()}", lambda home: _build(home, guest, package))
 
 
-def _packed_files() -> Iterator[Path]:
-    for name in _PACKED:
-        top = _TOP / name
-        files = [top] if top.is_file() else sorted(top.rglob("*"))
-        yield from (file for file in files if file.is_file() and "__pycache__" not in file.parts)
-
-
-def _build(home: Path, guest: Path) -> None:
+def _build(home: Path, guest: Path, later: Path) -> None:
     image = home / "image"
     image.mkdir()
     for name in ("kernel", "initrd"):
         shutil.copy(guest / name, image)
     run("cp", "--sparse=always", str(guest / "disk"), str(image / "disk"))
-    run(str(_TOP / "tools/deb/build"), str(home / "built"))
-    (later,) = (home / "built").glob("*.deb")
     earlier = with_earlier_version(later, home / "earlier")
     with _mounted(image / "disk", home / "root") as root:
         shutil.copy(later, root / "root" / LATER)

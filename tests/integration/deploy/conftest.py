@@ -1,16 +1,12 @@
 """Today's Debian package."""
 
-import os
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from tools.space.space import CHECKOUT
+from tests.package import built_package
 
 
 @pytest.fixture(scope="session")
-def package(tmp_path_factory) -> Path:
-    command = [CHECKOUT / "tools/deb/build", tmp_path_factory.mktemp("package")]
-    built = subprocess.check_output(command, env=os.environ | {"PYTHONS": "3.11"}, text=True)
-    return Path(built.splitlines()[-1])
+def package() -> Path:
+    return built_package()

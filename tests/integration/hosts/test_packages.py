@@ -12,6 +12,7 @@ import pytest
 
 from tests.integration.pages.blocks import Block
 from tests.integration.pages.debian_hosts import DebianHosts
+from tests.package import built_package
 from tests.releases import export
 from tools.space.space import CHECKOUT
 from vacnet import __version__
@@ -64,7 +65,7 @@ def hosts():
         export("45ed7499", home / "old")
         (home / "old/.venv").symlink_to(CHECKOUT / ".venv")
         build(home / "old", first.root / "srv/old.deb")
-        build(CHECKOUT, first.root / "srv/today.deb")
+        shutil.copy(built_package(), first.root / "srv/today.deb")
         first.shell(REPACK.format(name="broken", version=BROKEN, change=BREAK))
         first.shell(REPACK.format(name="fixed", version=FIXED, change=""))
         first.shell("apt-get update && apt-get install --yes /srv/today.deb")

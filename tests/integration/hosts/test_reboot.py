@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.hosts.test_packages import build
 from tests.integration.pages.debian_hosts import SECONDS, DebianHosts
-from tools.space.space import CHECKOUT, until
+from tests.package import built_package
+from tools.space.space import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("nspawn"), pytest.mark.timeout(1200)]
 
@@ -32,7 +32,7 @@ def installed():
     with DebianHosts(home, 1, NSPAWN_OPTIONS) as hosts:
         hosts.callback(shutil.rmtree, home)  # runs last
         hosts.boot("docker.io", "podman", "busybox-static", "python3-venv", "bubblewrap")
-        build(CHECKOUT, hosts.first.root / "srv/vacnet.deb")
+        shutil.copy(built_package(), hosts.first.root / "srv/vacnet.deb")
         hosts.first.shell("dpkg --install /srv/vacnet.deb && sh /srv/reboot/set-up")
         yield hosts.first
 

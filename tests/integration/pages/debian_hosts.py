@@ -13,11 +13,12 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from zlib import crc32
 
 import psutil
 
 from tests.engines.apptainer import mirror
-from tests.guest.debian import run
+from tests.guest.debian import cached, run
 from tests.integration.pages.blocks import EVERY_HOST, Block
 from tests.newcomer import NETWORK_FILES, NETWORK_VARIABLES, SUITE
 from tools.space.space import CHECKOUT, until
@@ -186,9 +187,16 @@ class DebianHosts(ExitStack):
         return "".join(host.do(block) for host in hosts)
 
 
-def _install_debian(root: Path, packages: Sequence[str], hosts: Sequence[DebianHost]) -> None:
+def _plain_debian(packages: Sequence[str]) -> Path:
+    """Return the files of a Debian with these packages, which is built once."""
     include = ",".join((PACKAGES, *packages))
-    run("mmdebstrap", "--mode=root", "--variant=minbase", f"--include={include}", SUITE, str(root), mirror())
+    command = ("mmdebstrap", "--mode=root", "--variant=minbase", f"--include={include}", SUITE)
+    name = f"host-{crc32(repr((command, mirror())).encode()):08x}"
+    return cached(name, lambda home: run(*command, str(home / "image"), mirror()))
+
+
+def _install_debian(root: Path, packages: Sequence[str], hosts: Sequence[DebianHost]) -> None:
+    run("cp", "--archive", "--no-target-directory", str(_plain_debian(packages)), str(root))
     for file in filter(os.path.exists, NETWORK_FILES):
         shutil.copyfile(file, f"{root}{file}")
     with (root / "etc/hosts").open("a") as names:

@@ -10,9 +10,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tests.guest.debian import run
 from tests.guest.packaged import with_earlier_version
-from tools.space.space import CHECKOUT
+from tests.package import built_package
 from tools.testbed import Node, Testbed
 
 _OPEN = """set -e
@@ -24,11 +23,9 @@ mount -t overlay overlay -o lowerdir=/usr,upperdir={place}/usr,workdir={place}/w
 
 
 def make_packages(place: Path) -> tuple[Path, Path]:
-    """Make the package of this checkout, and return it after the same with an earlier version."""
-    asked = ["/usr/bin/python3", "-c", "import sys; print('%d.%d' % sys.version_info[:2])"]
-    python = subprocess.run(asked, check=True, capture_output=True, encoding="utf-8").stdout.strip()
-    run("env", f"PYTHONS={python}", str(CHECKOUT / "tools/deb/build"), str(place))
-    (later,) = place.glob("*.deb")
+    """Return the package of this checkout, after the same with an earlier version."""
+    place.mkdir()
+    later = built_package()
     return with_earlier_version(later, place / "earlier"), later
 
 
