@@ -1,4 +1,7 @@
-"""Each test is quick, medium or slow. `--tier` selects one tier, and the summary counts the others."""
+"""Each test is quick, medium or slow. `--tier` selects one tier, and the summary counts the others.
+
+The simulations of the largest sites are a benchmark, and run only if their tier is selected.
+"""
 
 from __future__ import annotations
 
@@ -7,12 +10,19 @@ from collections import Counter
 import pytest
 from hypothesis import is_hypothesis_test
 
-COMMANDS = {"quick": "make test", "medium": "make test-medium", "slow": "make test-all"}
+COMMANDS = {
+    "quick": "make test",
+    "medium": "make test-medium",
+    "slow": "make test-all",
+    "largest": "make bench",
+}
 
 
 def tier_of(item: pytest.Item) -> str:
     """Return a test's tier. No quick one needs an engine or Hypothesis, so `make test` is always the same."""
     markers = {marker.name for marker in item.iter_markers()}
+    if "largest" in markers:
+        return "largest"
     if "slow" in markers:
         return "slow"
     return "medium" if markers & {"medium", "engine"} or is_hypothesis_test(item.obj) else "quick"
@@ -38,11 +48,12 @@ class Tiers:
     @pytest.hookimpl(tryfirst=True)  # before Hypothesis, which parses all the source if it finds a test
     def pytest_collection_modifyitems(self, config, items):
         _mark_further_seeds(items)
-        if tier := config.getoption("--tier"):
-            others = [item for item in items if tier_of(item) != tier]
-            items[:] = [item for item in items if tier_of(item) == tier]
-            config.hook.pytest_deselected(items=others)
-            self.left_out = dict(Counter(map(tier_of, others)))
+        tier = config.getoption("--tier")
+        selected = {tier} if tier else COMMANDS.keys() - {"largest"}
+        others = [item for item in items if tier_of(item) not in selected]
+        items[:] = [item for item in items if tier_of(item) in selected]
+        config.hook.pytest_deselected(items=others)
+        self.left_out = dict(Counter(map(tier_of, others)))
         if hasattr(config, "workeroutput"):  # only workers collect, and only their controller prints
             config.workeroutput["left_out"] = self.left_out
 

@@ -122,3 +122,9 @@ def test_every_path_of_a_part_exists():
 
 def test_a_fixture_of_a_file_is_built_by_one_worker(tmp_path):
     assert run(tmp_path, SHARED, "-n2")[1].count("boot") == 1
+
+
+@pytest.mark.parametrize(("options", "expected"), [((), ["small"]), (("--tier=largest",), ["large"])])
+def test_the_largest_sites_run_only_if_their_tier_is_selected(tmp_path, options, expected):
+    source = "def test_small(): pass\n@pytest.mark.largest\ndef test_large(): pass"
+    assert run(tmp_path, source, *options)[1] == expected

@@ -31,7 +31,7 @@ def _upper_limit(alarms):
 @pytest.mark.parametrize("base", RATES)
 @pytest.mark.parametrize(
     "days",  # at 10 machines an hour and host, 33 days are 800,000 machines
-    [1 / 6, pytest.param(33, marks=(pytest.mark.slow, pytest.mark.timeout(3600)))],
+    [1 / 6, pytest.param(33, marks=pytest.mark.largest)],
 )
 def test_a_black_hole_is_found_by_itself_and_nobody_else_in_the_same_run(base, days):
     def course(host, now, rng):

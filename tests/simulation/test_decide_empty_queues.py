@@ -17,7 +17,7 @@ slow = (pytest.mark.slow, pytest.mark.timeout(3600))
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("factories", "pilots", "hours"), [(3, 90, 0.7), pytest.param(10, 3000, 3.0, marks=slow)]
+    ("factories", "pilots", "hours"), [(3, 90, 0.7), pytest.param(10, 3000, 3.0, marks=pytest.mark.largest)]
 )
 def test_pilots_that_drain_at_one_300_every_29_seconds_hold_no_window_open(factories, pilots, hours):
     back, until = (hours - 0.25) * HOUR, hours * HOUR

@@ -20,7 +20,7 @@ slow = (pytest.mark.slow, pytest.mark.timeout(3600))
 @pytest.mark.slow
 @pytest.mark.parametrize(("part", "least"), [(0.002, 0.98), (0.01, 0.90)])
 @pytest.mark.parametrize(
-    ("factories", "processors", "hours"), [(2, 50, 2), pytest.param(4, 100, 12, marks=slow)]
+    ("factories", "processors", "hours"), [(2, 50, 2), pytest.param(4, 100, 12, marks=pytest.mark.largest)]
 )
 def test_odd_300s_among_endless_work_leave_the_places_busy(part, least, factories, processors, hours):
     def course(_factory, _now, rng):
@@ -37,7 +37,7 @@ def test_odd_300s_among_endless_work_leave_the_places_busy(part, least, factorie
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("factories", [4, pytest.param(60, marks=slow)])
+@pytest.mark.parametrize("factories", [4, pytest.param(60, marks=pytest.mark.largest)])
 def test_a_few_transient_errors_everywhere_open_no_window(factories):
     def course(_factory, _now, rng):
         return says(700) if rng.random() < 0.005 else works(60)
@@ -55,8 +55,8 @@ def test_a_few_transient_errors_everywhere_open_no_window(factories):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("hosts", [100, pytest.param(1000, marks=slow)])  # each error asks all the others
-def test_a_few_transient_errors_on_a_thousand_factories_are_nobodys_fault(hosts):
+@pytest.mark.parametrize("hosts", [100, pytest.param(1000, marks=pytest.mark.largest)])
+def test_a_few_transient_errors_on_many_factories_are_nobodys_fault(hosts):
     def course(_host, _now, rng):
         return (700, math.inf, 20.0) if rng.random() < 0.005 else (200, 20.0, 80.0)
 

@@ -36,8 +36,7 @@ def test_a_window_costs_a_hundred_boards_one_probe(seed):
     _cost_one_probe(probed_by_boards(100, WINDOWS // PARTS, LOSSY, seed), WINDOWS // PARTS)
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(3 * 3600)  # over half an hour of a core, which it shares with other tests
+@pytest.mark.largest
 def test_a_window_costs_a_hundred_agents_one_probe():
     _cost_one_probe(probed(100, WINDOWS, LOSSY), WINDOWS)
 
@@ -45,7 +44,7 @@ def test_a_window_costs_a_hundred_agents_one_probe():
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("factories", "windows"),
-    [(10, 60), pytest.param(10, 500, marks=slow), pytest.param(100, 200, marks=slow)],
+    [(10, 60), pytest.param(10, 500, marks=slow), pytest.param(100, 200, marks=pytest.mark.largest)],
 )
 def test_a_window_costs_one_probe_where_a_tenth_is_lost(factories, windows):
     found = probed(factories, windows, WAN)
@@ -91,7 +90,7 @@ def test_useless_machines_are_bounded_in_every_seed_without_loss(seeds):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("factories", [10, pytest.param(100, marks=slow)])
+@pytest.mark.parametrize("factories", [10, pytest.param(100, marks=pytest.mark.largest)])
 def test_a_partition_of_40_to_60_costs_one_probe_a_window_on_each_side(factories):
     cut_at, seconds, part = 60.0, 360.0, factories * 2 // 5
 

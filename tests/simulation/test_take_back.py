@@ -41,7 +41,8 @@ def three(hosts, processors, seed=0, yields=YIELD_SECONDS):
         (1, 4),
         (3, 4),
         (3, 64),
-        *(pytest.param(*site, marks=pytest.mark.slow) for site in ((30, 2), (1, 512), (20, 32))),
+        *(pytest.param(*site, marks=pytest.mark.slow) for site in ((30, 2), (1, 512))),
+        pytest.param(20, 32, marks=pytest.mark.largest),
     ],
 )
 def test_shares_are_reached_in_the_promised_time_and_then_nobody_is_asked(hosts, processors, seed):

@@ -31,6 +31,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "gossip-sim": (),
     "keda": (),
     "sites": (),
+    "largest-sites": (),
 }
 """Each with the other people's programs that it runs."""
 
