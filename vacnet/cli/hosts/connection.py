@@ -26,12 +26,12 @@ NOT_INTERACTIVE = (
     "-oRemoteCommand=none",
     "-oPermitLocalCommand=no",
     "-oClearAllForwardings=yes",
-    "-oForwardAgent=no",
     "-oForwardX11=no",
     "-oControlMaster=no",
 )
 """Turns off what admins set for their own logins, as scp and sftp do. A shared connection is used but never
-opened, because the admin's later logins through it would lack their forwardings."""
+opened, because the admin's later logins through it would lack their forwardings. `ForwardAgent` still
+applies, because sudo may authenticate through it."""
 BATCH = ("-o", "BatchMode=yes")
 HOST_DOWN = ("No route to host", "Connection timed out", "Host is down")
 LOGIN_LINES_MAX = 1000
