@@ -22,6 +22,7 @@ RELEASES = (
     Release("6ed7cbae", "0.13.0", 1),
     Release("9313e08b", "0.18.0", 3),
     Release("45ed7499", "0.25.0", 5),
+    Release("951e21c9", "0.32.0", 5),
 )
 """Oldest first."""
 

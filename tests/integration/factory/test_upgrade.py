@@ -161,7 +161,7 @@ def test_all_releases_share_a_queue_and_are_upgraded_while_their_machines_run(sp
         assert list(filter(ERROR.search, member.log.read_text().splitlines())) == []
 
 
-def test_a_reserve_takes_only_the_jobs_that_hosts_of_the_last_release_have_no_room_for(
+def test_a_reserve_takes_only_the_jobs_that_hosts_of_an_old_release_have_no_room_for(
     directory, queue, tmp_path
 ):
     target = TARGET.format(queue=queue.path)
@@ -170,9 +170,9 @@ def test_a_reserve_takes_only_the_jobs_that_hosts_of_the_last_release_have_no_ro
         for member in space.members:
             add_work_command(member, queue)
         settings.add(reserve, "reserve.local", f"[factory]\noverflow_after_seconds = {DELAY_SECONDS}")
-        start_from(RELEASES[-1].commit, home, tmp_path)
+        start_from(RELEASES[3].commit, home, tmp_path)
         space.start()
-        wait_for_versions(space, [RELEASES[-1], TODAY])
+        wait_for_versions(space, [RELEASES[3], TODAY])
         wait_for_count(space, 0)
 
         submitted_at = time.time()

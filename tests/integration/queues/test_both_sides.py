@@ -102,7 +102,7 @@ def test_a_server_of_an_earlier_release_is_served_beside_one_with_tls(site):
     sides.write_settings(f'{image}machine_model = "docker"\nuser_data = "{script}"', own=1, rented=2)
     site.factories = (sides.rented,)
     settings.write_peers(sides.rented.config, {})
-    start_from(RELEASES[-1].commit, sides.rented, site.directory)
+    start_from(RELEASES[3].commit, sides.rented, site.directory)
     site.wait(lambda: list(sides.rented.state.glob("machines/*/joboutputs/job_started")), "the payload runs")
 
     sides.rented.stop()

@@ -206,7 +206,7 @@ def test_all_files_are_listed_except_the_retired_ones(vacnet, tmp_path):
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("commit", sorted({*(release.commit for release in RELEASES[1:]), "951e21c9"}))
+@pytest.mark.parametrize("commit", [release.commit for release in RELEASES[1:]])
 def test_every_name_of_an_earlier_release_is_still_printed(commit, tmp_path, capsys):
     """The first release did not have the command."""
     export(commit, tmp_path, "conf")
