@@ -80,6 +80,7 @@ def troubles(target, until):
         "not-now": {"blocked": {Rule.HEALTH_NOT_HERE: {target: "it is day"}}},
         "health": {"blocked": {Rule.HEALTH_FAILED: {EVERY_TARGET: "exit code 1"}}},
         "credentials": {"blocked": {Rule.CREDENTIALS_AWAY: {target: "expired"}}},
+        "files": {"blocked": {Rule.FILES_AWAY: {target: "a mount is missing"}}},
         "small-flavours": {"processors_max": {target: 1}},
         "crashes": {"crashes": "three in a row", "trouble": "crashes"},
         "settings": {"settings_bad": "a typing error"},
