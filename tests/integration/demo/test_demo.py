@@ -99,3 +99,15 @@ def test_whoever_interrupts_the_demo_finds_nothing_left_and_the_picture_so_far(
     assert (tmp_path / "mandelbrot-1.png").exists()
     assert list(place.iterdir()) == []
     assert processes_that_mention(place) == []
+
+
+@pytest.mark.slow
+def test_the_demo_fails_if_its_space_is_stuck(tmp_path: Path, place: Path) -> None:
+    with _demo(place, tmp_path, "--factories", "1") as demo:
+        until(lambda: any(place.glob("*/factory1/state/machines/*/joboutputs")), 60, "a machine runs")
+        (process,) = place.glob("*/factory1/process")
+        os.kill(int(process.read_text().split()[0]), signal.SIGSTOP)
+        said, _ = demo.communicate()
+    assert demo.returncode == 1
+    assert "FAILED: the phase" in said
+    assert processes_that_mention(place) == []
