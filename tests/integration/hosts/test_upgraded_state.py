@@ -35,6 +35,7 @@ def test_an_upgrade_keeps_the_key_and_the_worker_and_can_undo_the_old_push():
             host.install("951e21c9")
         first.write("/etc/vacnet/peers.toml", f"peers = {json.dumps([second.name])}\n")
         site.start_factories()
+        first.shell("vacnet drain --reason test")  # or it would start a worker while the other is upgraded
         for version in (9001, 9002):
             first.write(FILE, APP.format(version))
             first.shell("vacnet config push --yes --wait")
