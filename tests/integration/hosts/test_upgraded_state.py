@@ -28,6 +28,10 @@ def workers(site):
     return {one["uuid"]: one["outdated"] for one in machines if one["state"] == "running"}
 
 
+def states(host):
+    return [one["state"] for one in host.json("space")["factories"]]
+
+
 def test_an_upgrade_keeps_the_key_and_the_worker_and_can_undo_the_old_push():
     with booted_site(2) as site:
         first, second = site.hosts
@@ -47,7 +51,7 @@ def test_an_upgrade_keeps_the_key_and_the_worker_and_can_undo_the_old_push():
             host.stop_factory()
             host.install(None)
             host.start_factory()
-            site.wait_whole(2)
+            until(lambda: states(first) == ["live", "live"], SECONDS, "the factories have met again")
         first.shell("vacnet config push --yes --wait")
         assert workers(site) == before
 
