@@ -16,7 +16,7 @@ from vacnet.agent.events import AgentSettings, HostFacts
 from vacnet.config.model import Target
 from vacnet.config.values import declared_in
 
-QUICK = (117, 339, 8053)
+QUICK = (117, 339, 5902, 8053)
 SOURCE = Path(vacnet.__file__).parent
 ONLY_FOR_GOSSIP = {
     "space",
