@@ -55,13 +55,17 @@ async def export(record, settings):
     return wrong
 
 
-def sent(directory, head="APEL-individual"):
-    """Return the last digits of the UUIDs in the files, in their order, and which of them come together."""
+def job_files(directory):
+    """Return the files' texts, without the monthly totals, which are written only near a machine's date."""
     texts = [path.read_text() for path in directory.glob("[0-9a-f]*/*")]
+    return [text for text in texts if text.startswith("APEL-individual")]
+
+
+def sent(directory):
+    """Return the last digits of the UUIDs in the files, in their order, and which of them come together."""
     return sorted(
         [int(line[-4:]) for line in text.splitlines() if line.startswith("LocalJobId")]
-        for text in texts
-        if text.startswith(head)
+        for text in job_files(directory)
     )
 
 
@@ -139,7 +143,7 @@ async def test_machines_of_before_the_benchmark_was_set_get_it(record, settings,
     """APEL refuses a whole file for one record without."""
     await end(record, 1, benchmark_name="", benchmark_per_processor=0.0)
     assert await export(record, settings) == []
-    (text,) = [path.read_text() for path in (tmp_path / "spool").glob("[0-9a-f]*/*")]
+    (text,) = job_files(tmp_path / "spool")
     assert "ServiceLevelType: HEPscore23\nServiceLevel: 17.2\n" in text
 
 
