@@ -23,6 +23,8 @@ from tools.demo.picture import Canvas, Picture
 
 LEASE_SECONDS = 30.0
 """A tile goes to another machine after so long without progress."""
+COUNTED_ATTEMPTS = 3
+"""Later attempts at a tile are no progress, or machines that always die would keep the demo running."""
 PACE_SECONDS = 2.0
 """A tile takes at least this long, so that the story is as long on a large host as on two cores."""
 FILES = Path(__file__).parents[2] / "conf/demo"
@@ -39,6 +41,7 @@ class WorkQueue:
     def __init__(self) -> None:
         """Start empty."""
         self.renewals = 0
+        self._attempts: Counter[int] = Counter()
         self.takers: Counter[str] = Counter()
         """How many tiles each machine was given."""
         self.turned_away: Counter[str] = Counter()
@@ -66,12 +69,14 @@ class WorkQueue:
             return None
         tile = self.waiting.popleft()
         self.leases[tile] = now + LEASE_SECONDS
+        self._attempts[tile] += 1
         self.takers[machine] += 1
         return tile
 
     def renew(self, tile: int, now: float) -> None:
         """Note that a machine has made progress with a tile."""
-        self.renewals += 1
+        if self._attempts[tile] <= COUNTED_ATTEMPTS:
+            self.renewals += 1
         if tile in self.leases:
             self.leases[tile] = now + LEASE_SECONDS
 

@@ -52,3 +52,12 @@ def test_a_tile_stays_with_a_slow_machine_that_reports_progress() -> None:
     queue.renew(7, LEASE_SECONDS - 1)
     assert queue.take("other", LEASE_SECONDS + 1) is None
     assert queue.take("other", 2 * LEASE_SECONDS) == 7
+
+
+def test_a_tile_that_is_begun_again_and_again_stops_counting_as_progress() -> None:
+    queue = WorkQueue()
+    queue.add([7])
+    for attempt in range(10):
+        queue.take(f"killed-{attempt}", attempt * LEASE_SECONDS)
+        queue.renew(7, attempt * LEASE_SECONDS)
+    assert queue.renewals == 3
