@@ -141,21 +141,16 @@ def test_a_target_that_is_due_half_a_machine_has_one_about_half_the_time(rule):
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize(
-    ("name", "seeds"),
-    [
-        # Its idle part is about one standard deviation below the goal, so the mean needs more seeds.
-        ("four-days-without-work", 12),
-        ("short-pilots-with-a-daily-gap", 3),
-    ],
-)
-def test_parts_of_two_weeks_are_those_of_a_central_scheduler(name, seeds, record_property):
+@pytest.mark.parametrize("name", [name for name, site in table().items() if site.has_memory])
+def test_parts_of_two_weeks_are_those_of_a_central_scheduler(name, record_property):
+    # That site's idle part is about one standard deviation below the goal, so its mean needs more seeds.
+    seeds = 12 if name == "four-days-without-work" else 3
     site = table()[name]
     verdicts = [MonthJudge(site.site(), seed).run() for seed in range(1, seeds + 1)]
     idle = mean(verdict.idle for verdict in verdicts)  # in one run, it depends on when a few machines end
     record_property("told", f"{name}: {idle:.2f}% idle over {seeds} seeds")
     for verdict in verdicts:
-        assert site.missed(replace(verdict, idle=idle)) == []
+        assert site.missed(replace(verdict, idle=idle)) == [], verdict
 
 
 def test_only_a_part_that_is_further_from_the_share_than_centrals_is_apart():
