@@ -89,7 +89,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 @cache
 def _shares_a_fixture(file: Path) -> bool:
     """Read the source, because the process that hands out tests knows only their names."""
-    return 'fixture(scope="module")' in file.read_text(encoding="utf-8")
+    return 'scope="module"' in file.read_text(encoding="utf-8")
 
 
 class _Grouped(LoadGroupScheduling):  # type: ignore[misc] # xdist has no types

@@ -14,6 +14,10 @@ def passed_in(journal: Path) -> set[str]:
     return {line.partition("\tpassed\t")[2] for line in lines} - {""}
 
 
+def count_skipped(journal: Path) -> int:
+    return journal.read_text(encoding="utf-8").count("\tskipped\t")
+
+
 class Journal:
     """The pytest plugin."""
 

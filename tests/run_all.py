@@ -8,15 +8,29 @@ import os
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from pytest import ExitCode  # noqa: PT013 (this is no test)
 
 from tests.child import run_to_end
-from tests.journal import passed_in
+from tests.journal import count_skipped, passed_in
 from tests.parts import PARTS, Part, part_of
 
 JOURNALS = Path(".pytest_cache/journals")
+
+
+@dataclass(frozen=True)
+class Result:
+    part: Part
+    code: int
+    seconds: float
+    skipped: int
+
+    def __str__(self) -> str:
+        verdict = "passed" if self.code == ExitCode.OK else "FAILED"
+        skipped = f", {self.skipped} skipped" if self.skipped else ""
+        return f"{self.part.name:12} {verdict} {self.seconds / 60:6.1f} min{skipped}"
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -25,14 +39,14 @@ def main(arguments: Sequence[str]) -> int:
     passed_earlier = passed_in(journal)
     results = list(_run_parts(options, journal))
     print()
-    for part, code, seconds in results:
-        print(f"{part.name:12} {'passed' if code == ExitCode.OK else 'FAILED'} {seconds / 60:6.1f} min")
+    for result in results:
+        print(result)
     if passed_earlier:
         print(f"Left out because they passed in an earlier run: {len(passed_earlier)}")
     elif not results:
         print("No test was selected.")
         return ExitCode.NO_TESTS_COLLECTED
-    failure = next((code for _, code, _ in results if code != ExitCode.OK), ExitCode.OK)
+    failure = next((result.code for result in results if result.code != ExitCode.OK), ExitCode.OK)
     if failure:
         print("To run only the tests that have not passed, add RESUME=1 to the command.")
     else:  # or resuming next week would pass without running anything
@@ -68,8 +82,8 @@ def _journal(options: argparse.Namespace) -> Path:
     return journal
 
 
-def _run_parts(options: argparse.Namespace, journal: Path) -> Iterator[tuple[Part, int, float]]:
-    """Run the parts that have selected tests, and yield each with its exit code and seconds."""
+def _run_parts(options: argparse.Namespace, journal: Path) -> Iterator[Result]:
+    """Run the parts that have selected tests."""
     for part in PARTS:
         tests = [test for test in options.tests if _overlaps(test, part)]
         if part.name not in options.parts or not tests:
@@ -77,13 +91,14 @@ def _run_parts(options: argparse.Namespace, journal: Path) -> Iterator[tuple[Par
         print(f"\n=== part {part.name}", flush=True)
         command = [sys.executable, "-m", "pytest", f"-n{options.workers or part.workers}", "--dist=loadgroup"]
         command += [f"--part={part.name}", f"--journal={journal}", "--durations=10", "-k", options.subject]
-        began = time.monotonic()
+        began, skipped_before = time.monotonic(), count_skipped(journal)
         code, was_interrupted = run_to_end([*command, *options.for_pytest, *tests])
+        seconds, skipped = time.monotonic() - began, count_skipped(journal) - skipped_before
         if was_interrupted:
-            yield part, ExitCode.INTERRUPTED, time.monotonic() - began
+            yield Result(part, ExitCode.INTERRUPTED, seconds, skipped)
             return
         if code != ExitCode.NO_TESTS_COLLECTED:
-            yield part, code, time.monotonic() - began
+            yield Result(part, code, seconds, skipped)
 
 
 def _path_of(test: str) -> Path:

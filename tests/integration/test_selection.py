@@ -48,7 +48,7 @@ def test_interrupted():
 def test_last(): pass
 """
 SHARED = """
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="module", autouse=True)
 def guest():
     with open("ran", "a") as ran:
         print("boot", file=ran)
@@ -110,6 +110,12 @@ def test_each_test_runs_in_one_part_and_a_failed_part_does_not_stop_the_next(tmp
     assert ran == ["unit", "testbed"]
     journal = (tmp_path / output.split()[-1]).read_text()
     assert re.findall(r"^\d+\.\d\t(\w+)\t", journal, re.MULTILINE) == ["failed", "passed"]
+
+
+def test_the_table_of_parts_counts_the_tests_that_this_run_skipped(tmp_path):
+    source = "def test_skipped(): pytest.skip()\ndef test_fails(): 1 / 0"
+    run_all(tmp_path, source)
+    assert re.search(r"^unit .* min, 1 skipped$", run_all(tmp_path, source, "--resume")[2], re.MULTILINE)
 
 
 def test_selecting_no_test_is_an_error(tmp_path):
