@@ -33,6 +33,8 @@ def main(arguments: Sequence[str]) -> int:
     if unknown := [name for name in names if name not in BENCHES]:
         parser.error(f"no such benchmark: {' '.join(unknown)}")
     if options.base:
+        if not options.names:  # it takes hours, and has no figure of speed or memory to compare
+            names.remove("largest-sites")
         if "sites" in names:  # simulated, so once is enough; the commit may not have these sites
             names.remove("sites")
             sites.compare(options.base, (), sites.new_seed())
