@@ -17,12 +17,12 @@ import msgspec
 
 from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet.config.layers import BACKOFF_MAX_FACTOR
+from vacnet.config.long_running import FIZZLE_SECONDS, IDLE_SECONDS, MIN_WALLCLOCK_SECONDS
 from vacnet.config.model import DAY_SECONDS, Target
 from vacnet.config.options import FILE_SECTIONS, HOST_SETTINGS, OPTIONS, PIPE_SETTINGS
 from vacnet.config.scopes import SCOPES, Engine, Scope
 from vacnet.config.show import toml_text
 from vacnet.config.site import PipeSource
-from vacnet.config.staying import FIZZLE_SECONDS, IDLE_SECONDS, MIN_WALLCLOCK_SECONDS
 from vacnet.config.text import format_size
 from vacnet.config.values import Check, Setting
 

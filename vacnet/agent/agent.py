@@ -219,7 +219,7 @@ class Agent:
                 self._effects.append(events.PersistRestart(event.target, local.restarts))
             case events.QueueAnswered():
                 local.queue.record(event.waiting, now)
-                if local.target.stays and event.waiting is not None:
+                if local.target.is_long_running and event.waiting is not None:
                     local.queue.record_load(event.running, has_moved=event.has_moved)
                 self._refresh([target], now)
                 return

@@ -12,7 +12,7 @@ import msgspec
 
 from vacnet.agent.claims import AwaitedRoom, OwnClaim, OwnReservation, OwnTurn
 from vacnet.agent.local_target import LocalTarget
-from vacnet.agent.own_rollout import OwnRollout
+from vacnet.agent.long_running.own_rollout import OwnRollout
 from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import SpaceTarget, new_space_target
 from vacnet.api.rules import Reason, Rule
@@ -55,8 +55,8 @@ class ScheduledTarget(msgspec.Struct):
     """What its share is multiplied by, because of what it has had lately."""
     has_spares: bool = False
     """Whether it has or had `spare_machines`, so that machines of it may be idle."""
-    has_staying: bool = False
-    """The same for `idle_seconds`, and workers that stay."""
+    has_long_running: bool = False
+    """The same for `idle_seconds`, and long-running workers."""
     is_at_share: bool = False
     """Whether its share had no room for another spare machine, when this host last could have started one."""
     surplus_since: float = math.inf
@@ -77,7 +77,7 @@ class ScheduledTarget(msgspec.Struct):
     @property
     def may_roll_out(self) -> bool:
         """Return whether it may have machines to replace, or awaits the first one of a new revision."""
-        return self.has_staying or self.has_spares or self.rollout.has_run is False
+        return self.has_long_running or self.has_spares or self.rollout.has_run is False
 
     def pause_after_bug(self, now: float) -> None:
         """Leave it out of decisions for a while, and give up its claims, its room and its turn to ask."""
@@ -99,7 +99,7 @@ class ScheduledTarget(msgspec.Struct):
         local, definition = self.local, self.definition
         if not (definition.has_count or local.queue.since is not None or self.space.staying):
             return False
-        asks = (rules.knows_workers or definition.stays) and self.offered and definition.has_count
+        asks = (rules.knows_workers or definition.is_long_running) and self.offered and definition.has_count
         is_held = local.hold.held or self.name in host.facts.holds
         switched = local.queue.enable(now, is_enabled=asks and not host.is_settling, is_held=is_held)
         switched |= local.queue.set_declined(now, is_declined=host.facts.declines(self.name))

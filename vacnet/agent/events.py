@@ -63,14 +63,14 @@ class AskQueue(msgspec.Struct, frozen=True):
 class AskToLeave(msgspec.Struct, frozen=True):
     """Bring a machine's `shutdowntime` forward, but never put it off. Its real deadline stays.
 
-    A worker that stays also gets its one signal.
+    A long-running worker also gets its one signal.
     """
 
     uuid: str
     leave_by: float
     waiting_target: str
     reason: str = ""
-    """Why a worker that stays should leave, if not for a `waiting_target`."""
+    """Why a long-running worker should leave, if not for a `waiting_target`."""
 
 
 class StopMachine(msgspec.Struct, frozen=True):

@@ -218,7 +218,7 @@ class LocalTarget(msgspec.Struct):
 
     def ask_to_leave(self, machine: OwnMachine, leave_by: float) -> None:
         machine.is_leaving, machine.leave_by = True, leave_by
-        if machine.definition.stays:
+        if machine.definition.is_long_running:
             self.jobs.take_back(machine)
         self._invalidate_counts()
 
@@ -347,7 +347,7 @@ class LocalTarget(msgspec.Struct):
         self.jobs.has_target_error = outcome.kind is not Kind.NOWORK
         if not (machine.is_counted and outcome.kind is Kind.NOWORK):
             self.count_nowork(machine)
-        elif not self.target.stays:  # after such an edit, nothing would judge it
+        elif not self.target.is_long_running:  # after such an edit, nothing would judge it
             self.jobs.unjudged.append(machine)
             if self.fitness is not Fitness.UNFIT:
                 self.queue.ask_why_no_work(self.target, now)

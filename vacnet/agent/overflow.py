@@ -15,21 +15,20 @@ from collections.abc import Collection
 
 import msgspec
 
+from vacnet.agent.long_running.demand import counts_all_running
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.queues.set_aside import has_found_work
-from vacnet.agent.queues.staying import counts_all_running
 from vacnet.config.model import Proof
 from vacnet.decide import tickets
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import DemandKind
-from vacnet.decide.load import slots_each
 from vacnet.decide.target_status import TargetReport, TargetStatus
 from vacnet.gossip.rows import TargetRow
 
 BOOT_SECONDS = 600.0
 """A machine in reserve gets so long to take its job, or `fizzle_seconds` if that is more."""
 MOVE_SECONDS = 60.0
-"""Workers that stay move to the own hosts once those have had room for so long."""
+"""Long-running workers move to the own hosts once those have had room for so long."""
 
 
 class HeldBack(enum.Enum):
@@ -77,7 +76,7 @@ class _Booting(msgspec.Struct):
 
     def note(self, status: TargetStatus, rows: Collection[TargetRow], now: float) -> None:
         """Follow the count, and the rows of all factories in reserve."""
-        target, waiting, each = status.target, status.demand.waiting, slots_each(status.target)
+        target, waiting, each = status.target, status.demand.waiting, status.target.slots_each
         launched = sum(row.starts + row.machines_starting for row in rows)
         started = max(0, launched - self._launched) if self._waiting else 0
         left = max(0, self.jobs - max(0, self._waiting - waiting)) if now < self.until else 0
@@ -127,13 +126,13 @@ class Overflow(msgspec.Struct):
         self.machines, self.held_back = self._allowed(status, members, room, booting, now)
         self.offered_at = min(self.offered_at, now) if self.machines else math.inf
         fit = [one for delay, one in live if not (delay or one.row.doubted)]
-        self._slots_at_home = _room_at_home(status, fit, members) * slots_each(status.target)
+        self._slots_at_home = _room_at_home(status, fit, members) * status.target.slots_each
         self._room_since = min(self._room_since, now) if self._slots_at_home else math.inf
 
     def _allowed(
         self, status: TargetStatus, members: CountedMembers, room: int, booting: int, now: float
     ) -> tuple[int, HeldBack | None]:
-        demand, each = status.demand, slots_each(status.target)
+        demand, each = status.demand, status.target.slots_each
         has_count, is_in_touch = demand.has_count and demand.is_dealt, members.has_own_host()
         missing = _machines_missing(status) if has_count and is_in_touch else 0
         self._waiting.note(missing, now - self.after_seconds, now)
@@ -150,7 +149,7 @@ class Overflow(msgspec.Struct):
         return max(0, machines), next((reason for reason, holds in reasons.items() if holds), None)
 
     def take_slots_to_move(self, now: float) -> int:
-        """Return how many slots of workers that stay should move to the own hosts now, and wait anew."""
+        """Return how many slots of long-running workers should move to the own hosts now, and wait anew."""
         if now < self._room_since + MOVE_SECONDS:
             return 0
         self._room_since = now
@@ -164,24 +163,24 @@ def _machines_missing(status: TargetStatus) -> int:
         missing = 0 if demand.is_for_spares else demand.wanted
     else:  # a target that only the reserve has room for would otherwise never recover from a back-off
         missing = int(status.available > 0 and not status.taken)
-    for_jobs = math.ceil(demand.waiting / slots_each(status.target))
+    for_jobs = math.ceil(demand.waiting / status.target.slots_each)
     return min(missing, for_jobs, tickets.machines_left(status, ()))
 
 
 def _slots_starting(status: TargetStatus, rows: Collection[TargetRow]) -> int:
-    """Return the slots of workers that stay, and that may have yet to take their first job.
+    """Return the slots of long-running workers, and that may have yet to take their first job.
 
     Where running jobs are not counted, demand guesses that some of them are busy. A guess spends no money.
     """
-    if status.demand.kind is not DemandKind.STAYING or counts_all_running(status):
+    if status.demand.kind is not DemandKind.LONG_RUNNING or counts_all_running(status):
         return 0
     young = sum(row.machines_starting + row.machines_running - row.proven_running for row in rows)
-    return young * slots_each(status.target)
+    return young * status.target.slots_each
 
 
 def _room_at_home(status: TargetStatus, fit: Collection[TargetReport], members: CountedMembers) -> int:
-    """Return for how many workers that stay the fit own hosts have room."""
-    if status.demand.kind is not DemandKind.STAYING:
+    """Return for how many long-running workers the fit own hosts have room."""
+    if status.demand.kind is not DemandKind.LONG_RUNNING:
         return 0
     if tickets.machines_left(status):
         return sum(one.row.can_start for one in fit)

@@ -65,7 +65,7 @@ class OwnMachine(msgspec.Struct):
     leave_by: float | None = None
     """When it should have left; None if it was not asked."""
     jobs: int = 0
-    """How many counted jobs it is expected to take; for a worker that stays, at the same time."""
+    """How many counted jobs it is expected to take; for a long-running worker, at the same time."""
     is_counted: bool = False
     """Whether it was started while the queue's count was known, under version 4 of the rules."""
     waits: bool = False
@@ -86,8 +86,8 @@ class OwnMachine(msgspec.Struct):
 
     @property
     def is_serving(self) -> bool:
-        """Return whether it is a worker that stays, and has not been asked to leave."""
-        return self.definition.stays and self.leave_by is None and self.ended_at is None
+        """Return whether it is a long-running worker, and has not been asked to leave."""
+        return self.definition.is_long_running and self.leave_by is None and self.ended_at is None
 
     @property
     def unfinished(self) -> bool:
@@ -130,7 +130,7 @@ class OwnMachine(msgspec.Struct):
 
 def end_kind_of(machine: OwnMachine, outcome: Outcome, lived_seconds: float, target: Target) -> EndKind:
     """Return what a machine's end means, given whether it had found work before."""
-    if machine.definition.stays and outcome.kind is Kind.OK:  # that does not show that it can work
+    if machine.definition.is_long_running and outcome.kind is Kind.OK:  # that does not show that it can work
         is_early = machine.leave_by is None and machine.proved_at is None and not outcome.stopped
         return EndKind.SILENT if is_early else EndKind.NEUTRAL
     if outcome.kind is Kind.OK:
@@ -195,7 +195,7 @@ def count_machines(
         if machine.ended_at is not None:
             continue
         is_proven, started_at = machine.proved_at is not None, machine.started_at
-        jobs += 0 if is_proven and not machine.definition.stays else machine.jobs
+        jobs += 0 if is_proven and not machine.definition.is_long_running else machine.jobs
         if started_at is None:
             starting += 1
             processors_starting += machine.processors

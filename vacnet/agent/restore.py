@@ -84,9 +84,9 @@ def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) ->
         gpus=saved.gpus,
     )
     machine.guess_definition(local.target)
-    if machine.definition.stays:
+    if machine.definition.is_long_running:
         machine.waits, machine.jobs = False, 0 if saved.is_leaving else machine.jobs
-        scheduler.targets[local.target.name].has_staying = True
+        scheduler.targets[local.target.name].has_long_running = True
     scheduler.targets[local.target.name].has_spares |= machine.waits
     yield saved.created_at, lambda _at: local.add(machine)
     began = saved.created_at if saved.started_at is None else saved.started_at

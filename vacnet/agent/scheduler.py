@@ -30,11 +30,11 @@ from vacnet.agent.draws import Draws
 from vacnet.agent.events import AgentSettings, Effect
 from vacnet.agent.fitness import announce_need, fitness_of
 from vacnet.agent.growth import RoomToGrow
-from vacnet.agent.leaving import Leaving
 from vacnet.agent.local_target import LocalTarget, new_local_target
+from vacnet.agent.long_running.leaving import Leaving
+from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.members import CountedMembers, members_of, rule_version_of
 from vacnet.agent.readiness import Host
-from vacnet.agent.replacing import Replacing
 from vacnet.agent.reservation import KeepRoom
 from vacnet.agent.saved_target import SavedTarget
 from vacnet.agent.share_memory import ShareMemory
@@ -115,7 +115,7 @@ class Scheduler:
             edit(target, definition, now)
             target.offered = True
             target.has_spares |= definition.spare_machines > 0
-            target.has_staying |= definition.stays
+            target.has_long_running |= definition.is_long_running
             target.space.mark_changed()
         offered = {definition.name for definition in settings.targets}
         for name in self.targets.keys() - offered:
@@ -233,7 +233,7 @@ class Scheduler:
         self._review_fitness(members, now)
         self.memory.review(members, self.space_capacity, now)
         self._review_rollouts(now)
-        self._review_staying(now)
+        self._review_long_running(now)
         self._review_spares(now)
         self._take_back(members, now)
         updates = (target.space.next_update(now) for target in self.in_turn())
@@ -313,8 +313,8 @@ class Scheduler:
                 self._update(target, now)
             self.wake(look.due)
 
-    def _review_staying(self, now: float) -> None:
-        for target in self.in_turn(one for one in self.targets.values() if one.has_staying):
+    def _review_long_running(self, now: float) -> None:
+        for target in self.in_turn(one for one in self.targets.values() if one.has_long_running):
             look = Leaving(target, self.capacity, now)
             if asked := list(look.review()):
                 self.effects += asked

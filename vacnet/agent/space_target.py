@@ -17,12 +17,12 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import AgentSettings, AskQueue, PersistHold, PersistRestart, PersistWindow
 from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.long_running.demand import LongRunningDemand
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.overflow import Overflow
 from vacnet.agent.queues.answers import CountedQueue
 from vacnet.agent.queues.backlog import Backlog
 from vacnet.agent.queues.spare_count import with_spares_as_demand
-from vacnet.agent.queues.staying import StayingWorkers
 from vacnet.agent.waking import WakeOrders
 from vacnet.decide import backoff
 from vacnet.decide.backoff import Scale, Strays, WindowState
@@ -64,7 +64,7 @@ class SpaceTarget(msgspec.Struct):
     growth: Growth = msgspec.field(default_factory=Growth)
     counted: CountedQueue | None = None
     """None unless its queue is asked under version 4 of the rules."""
-    staying: StayingWorkers | None = None
+    staying: LongRunningDemand | None = None
     """In its place, if workers stay. No older factory has such a target, so any version will do."""
     backlog: Backlog = msgspec.field(default_factory=Backlog)
     overflow: Overflow | None = None
@@ -116,12 +116,12 @@ class SpaceTarget(msgspec.Struct):
 
     def follow_demand(self, *, is_enabled: bool) -> bool:
         """Choose the rules for the queue; `is_enabled`: those of version 4. Return whether they changed."""
-        stays = self.local.target.stays
+        stays = self.local.target.is_long_running
         counts = is_enabled and not stays
         if (counts, stays) == (self.counted is not None, self.staying is not None):
             return False
         self.counted = CountedQueue(self.local, self.factory) if counts else None
-        self.staying = StayingWorkers(self.local) if stays else None
+        self.staying = LongRunningDemand(self.local) if stays else None
         self.local.count_unjudged()
         return True
 

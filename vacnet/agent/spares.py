@@ -14,15 +14,14 @@ import msgspec
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.events import StopMachine
+from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.set_aside import has_found_work
-from vacnet.agent.replacing import Replacing
 from vacnet.agent.standing import ROUNDING
 from vacnet.api.rules import Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
 from vacnet.decide.host_order import Fitness
-from vacnet.decide.load import slots_each
 from vacnet.decide.shares import deficit
 from vacnet.outcomes import FOUND_NO_WORK, SPARE_NOT_NEEDED
 
@@ -226,10 +225,10 @@ def _surplus_slots(target: ScheduledTarget) -> int:
     if demand.waiting > target.space.status.jobs_set_aside:
         return 0
     kept = 0 if target.space.overflow else definition.spare_machines
-    return max(0, demand.spare - kept) * slots_each(definition)
+    return max(0, demand.spare - kept) * definition.slots_each
 
 
 def _own_surplus(target: ScheduledTarget) -> int:
     """Return how many of those machines are this host's to stop."""
-    slots, each = _surplus_slots(target), slots_each(target.definition)
+    slots, each = _surplus_slots(target), target.definition.slots_each
     return slots and max(0, slots // each - jobs_stopped_first(target) // each)

@@ -134,9 +134,9 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
             self.rules.by_size and is_open and not status.demand.is_known and local.fill_vacancy(now)
         )
         definition = local.target
-        machine.is_counted = status.demand.is_dealt and not definition.stays
+        machine.is_counted = status.demand.is_dealt and not definition.is_long_running
         is_for_set_aside = not is_open and status.jobs_set_aside > 0
-        if definition.stays or (target.space.counted and not is_for_set_aside):
+        if definition.is_long_running or (target.space.counted and not is_for_set_aside):
             machine.jobs = definition.jobs_per_machine(processors)
         if definition.spare_machines and not target.space.counted:  # no rule would count it as idle
             definition = replace(definition, spare_machines=0)
@@ -164,5 +164,5 @@ def _fitting(target: ScheduledTarget, processors: int, free: placement.Resources
 
 def _jobs_of_turn(target: ScheduledTarget) -> int:
     """Return how many counted jobs fall to this factory now."""
-    each = target.definition.jobs_per_machine(target.definition.min_processors)
+    each = target.definition.slots_each
     return min(target.demand.unserved, target.turn.machines * each)

@@ -3,7 +3,7 @@
     below its share for a while -> let other hosts go first -> await the room -> ask machines to leave
         -> start the target's machines as the room comes free
 
-Workers that stay are asked by their signal. Other machines are asked by an earlier `shutdowntime`, and only
+Long-running workers are asked by their signal, and other machines by an earlier `shutdowntime`, but only
 if their target has `yield_seconds`. Nothing is killed. Between awaiting and asking, a factory listens for
 others that await room for the same machines. `standing` says which targets must give machines up.
 
@@ -231,7 +231,7 @@ def _may_be_spare(target: ScheduledTarget) -> list[OwnMachine]:
 
 def _is_willing(target: ScheduledTarget, machine: OwnMachine) -> bool:
     is_working = machine.running and machine.leave_by is None and not machine.is_idle
-    return is_working and (target.definition.yield_seconds > 0 or machine.definition.stays)
+    return is_working and (target.definition.yield_seconds > 0 or machine.definition.is_long_running)
 
 
 def _uses(leaver: Leaver) -> Allocation:

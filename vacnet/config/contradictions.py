@@ -32,7 +32,7 @@ def find_contradictions(target: Target, *, may_run_processes: bool, from_pipe: b
     yield from _check_ranges(target)
     yield from _check_payload(target)
     yield from _check_program(target, from_pipe=from_pipe)
-    yield from _check_staying(target)
+    yield from _check_long_running(target)
     yield from _check_find_work(target)
     yield from _check_spares(target)
     yield from _check_virtual_machine(target)
@@ -105,11 +105,11 @@ def _check_program(target: Target, *, from_pipe: bool) -> Iterator[_Found]:
         yield ("environment_file",), Problem("target.file-for-pipe", text, remedy)
 
 
-def _check_staying(target: Target) -> Iterator[_Found]:
+def _check_long_running(target: Target) -> Iterator[_Found]:
     if target.queue and target.work_command:
         text = "queue and work_command cannot both be set"
         yield ("queue", "work_command"), Problem("target.two-counts", text, "remove one of them")
-    if not target.stays:
+    if not target.is_long_running:
         return
     if not target.has_count:
         text = (
@@ -133,7 +133,7 @@ def _check_staying(target: Target) -> Iterator[_Found]:
 
 def _check_find_work(target: Target) -> Iterator[_Found]:
     seconds = target.find_work_seconds
-    if not seconds or target.stays:
+    if not seconds or target.is_long_running:
         return
     if target.proof is Proof.FIZZLE:
         text = "find_work_seconds is set, but proof is fizzle, so busy machines would be stopped too"
@@ -158,7 +158,7 @@ def _check_spares(target: Target) -> Iterator[_Found]:
         )
         remedy = "set queue or work_command, or set spare_machines to 0"
         yield ("spare_machines", "work_command", "queue"), Problem("target.spares-need-queue", text, remedy)
-    if target.spare_machines and target.proof is not Proof.JOB_STARTED and not target.stays:
+    if target.spare_machines and target.proof is not Proof.JOB_STARTED and not target.is_long_running:
         text = (
             f"spare_machines is set, but proof is {target.proof}, so busy machines would be stopped as spare"
         )

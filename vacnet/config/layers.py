@@ -18,11 +18,11 @@ import msgspec
 
 from vacnet.config.contradictions import MIN_AND_MAX, PROGRAM_OPTIONS, find_contradictions
 from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.long_running import with_long_running_defaults
 from vacnet.config.model import Model, Target
 from vacnet.config.options import OPTIONS
 from vacnet.config.reader import Values, merge_value
 from vacnet.config.site import Settings
-from vacnet.config.staying import with_staying_defaults
 
 BACKOFF_MAX_FACTOR = 8
 """The default of `backoff_max_seconds` is this many times `backoff_seconds`."""
@@ -148,7 +148,7 @@ def build_target(
     fields = {OPTIONS[option].field: value for option, value in _complete(values).items()}
     fields["host_gives"] = frozenset(field for key, field in _FROM_FACTORY.items() if key not in places)
     target = Target(name=name, origin=str(section), places=MappingProxyType(dict(places)), **fields)  # type: ignore[arg-type] # each was converted by its option's check
-    target = with_staying_defaults(target, values)
+    target = with_long_running_defaults(target, values)
     found = find_contradictions(target, may_run_processes=may_run_processes, from_pipe=from_pipe)
     return target, tuple(
         Contradiction(

@@ -362,19 +362,19 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         return bool(self.work_command or self.queue)
 
     @property
-    def stays(self) -> bool:
+    def is_long_running(self) -> bool:
         """Whether its workers wait for jobs until a signal asks them to leave."""
         return self.idle_seconds > 0
 
     @property
     def is_replaced(self) -> bool:
         """Whether it has machines that do not end by themselves, and so are replaced when outdated."""
-        return self.stays or self.spare_machines > 0
+        return self.is_long_running or self.spare_machines > 0
 
     @property
     def yields(self) -> bool:
         """Whether its machines can be asked to leave for another target."""
-        return self.yield_seconds > 0 or self.stays
+        return self.yield_seconds > 0 or self.is_long_running
 
     @property
     def hides_running_jobs(self) -> bool:
@@ -391,7 +391,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def gets_one_signal(self) -> bool:
         """Whether only the main process of a machine is asked to end, and only once."""
-        return self.stays or self.runs_as_is
+        return self.is_long_running or self.runs_as_is
 
     @property
     def has_private_network(self) -> bool:
@@ -423,6 +423,11 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     def host_repositories(self) -> tuple[str, ...]:
         """The CernVM-FS repositories that its machines use from the host. VMs mount their own."""
         return () if self.machine_model is Model.VM else self.cvmfs_repositories
+
+    @property
+    def slots_each(self) -> int:
+        """How many jobs its smallest machine runs at once."""
+        return self.jobs_per_machine(self.min_processors)
 
     def jobs_per_machine(self, processors: int) -> int:
         """Return how many of the counted jobs a machine of this size takes."""

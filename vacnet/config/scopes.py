@@ -119,7 +119,7 @@ SCOPES: Mapping[str, Scope] = {
     "allow_new_privileges": Scope((Engine.DOCKER,)),
     "allow_containers": Scope(_NOT_VM),
     "heartbeat_seconds": Scope(need=Need(lambda target: target.heartbeat_file, "without `heartbeat_file`")),
-    "proof": Scope(need=Need(lambda target: not target.stays, "unless `idle_seconds` is 0")),
+    "proof": Scope(need=Need(lambda target: not target.is_long_running, "unless `idle_seconds` is 0")),
     "work_seconds": _WITH_COUNT,
     "jobs_per_processor": _WITH_COUNT,
     "user_data_options": _WITH_USER_DATA,

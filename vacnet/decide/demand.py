@@ -18,10 +18,10 @@ class DemandKind(enum.Enum):
     """Jobs are counted, and their machines are dealt out in the order of hosts."""
     SPARE = enum.auto()
     """Every job has a machine. Missing spare machines are dealt out as if jobs waited for them."""
-    STAYING = enum.auto()
-    """Workers stay, and their number follows the load. Missing ones are dealt out in the order of hosts."""
+    LONG_RUNNING = enum.auto()
+    """The number of long-running workers follows the load. They are dealt out in the order of hosts."""
     UNANSWERED = enum.auto()
-    """Workers stay, but their queue cannot be asked. None leaves, and one is started if there is none."""
+    """Their queue cannot be asked. None leaves, and one is started if there is none."""
 
 
 class Demand(msgspec.Struct, frozen=True, gc=False):

@@ -1,6 +1,6 @@
 """How fast a target's outdated machines are replaced across the space, and when that stops.
 
-Only workers that stay and spare machines are replaced. All factories add up the same rows, so they agree
+Only long-running workers and spare machines are replaced. All factories add up the same rows, so they agree
 without a leader. Successors are started on top of the machines that the target needs. Once they have passed
 their trial, the target has too many, and outdated ones leave. Without room, a few of those leave first.
 """

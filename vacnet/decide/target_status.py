@@ -349,7 +349,7 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     answered_at: float
     """When the queue last answered. Even a slow answer with an older count shows that it works."""
     jobs_unproven: int = 0
-    """Counted jobs whose machines have no verdict yet, and the slots of workers that stay."""
+    """Counted jobs whose machines have no verdict yet, and the slots of long-running workers."""
     jobs_doubted: int = 0
     """Those of them whose machines are on hosts that are not fit."""
     jobs_set_aside: int = 0

@@ -244,9 +244,7 @@ def jobs_left(status: TargetStatus, claims: Iterable[Claim]) -> int:
         return NO_CAP
     if target.jobs_per_processor and status.demand.is_dealt:  # in machines of the smallest size
         claimed = sum(target.jobs_per_machine(claim.processors) for claim in claims)
-        return math.ceil(
-            max(0, status.demand.unserved - claimed) / target.jobs_per_machine(target.min_processors)
-        )
+        return math.ceil(max(0, status.demand.unserved - claimed) / target.slots_each)
     return max(0, status.demand.wanted - claimed_machines(target, claims))
 
 

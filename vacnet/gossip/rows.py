@@ -353,7 +353,7 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The last answer that `work_command` gave on this factory, and when."""
     running: int = NOT_COUNTED
     has_moved: bool = False
-    """For workers that stay: the jobs that they held then, and whether they had taken or finished any."""
+    """For long-running workers: the jobs that they held then, and whether they had taken or finished any."""
     processors_awaited: int = 0
     """Processors that this factory is taking back from other targets for this one."""
     processors_leaving: int = 0
@@ -367,7 +367,7 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     jobs_served: int = 0
     """Counted jobs that machines were started for since the factory started. Only differences matter."""
     jobs_unproven: int = 0
-    """Those of them whose machines have no verdict yet. For workers that stay: the jobs that they can run."""
+    """Those of them whose machines have no verdict yet. For long-running workers: their slots."""
     jobs_set_aside: int = 0
     """The part of the count that its machines could not take; belongs to `window`."""
     unneeded: int = 0

@@ -154,7 +154,7 @@ class Driver(Protocol):
         """
 
     async def ask_to_leave(self, machine_id: str) -> None:
-        """See to it that a worker that stays gets its signal, without waiting for that or ever killing it.
+        """See to it that a long-running worker gets its signal, without waiting for that or ever killing it.
 
         Neither another call nor `stop` sends a second signal. A restarted factory has to call this again.
         """

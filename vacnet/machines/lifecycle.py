@@ -72,7 +72,7 @@ class Event(enum.StrEnum):
     LOWERED = "lowered"
     """Its deadline was brought forward or restored, or it was asked to leave."""
     LEAVE = "leave"
-    """It is a worker that stays and was asked to leave, and this factory has not told the engine yet."""
+    """It is a long-running worker and was asked to leave, and this factory has not told the engine yet."""
     PROVED = "proved"
     """A file in its joboutputs shows that it found work."""
     REPRIEVED = "reprieved"

@@ -193,8 +193,8 @@ class Machine(msgspec.Struct, kw_only=True):
 
     @property
     def leave_reason(self) -> str:
-        """Why a worker that stays was asked to leave; empty if it was not, or is no such worker."""
-        return self.spec.leave.why if self.spec.leave and self.spec.target.stays else ""
+        """Why a long-running worker was asked to leave; empty if it was not, or is no such worker."""
+        return self.spec.leave.why if self.spec.leave and self.spec.target.is_long_running else ""
 
     @property
     def lived_seconds(self) -> float:
@@ -211,9 +211,14 @@ class Machine(msgspec.Struct, kw_only=True):
         return self.proved_at is not None or (age_counts and self.lived_seconds >= target.fizzle_seconds)
 
     def lacks_handler(self, now: float) -> bool:
-        """Whether a worker that stays had no handler for its stop signal, although it had time to start."""
+        """Whether a long-running worker had no handler for its stop signal, although it had time to start."""
         target, sent = self.spec.target, self.stop_signal
-        if not target.stays or sent is None or sent.reaction is Reaction.HANDLED or self.started_at is None:
+        if (
+            not target.is_long_running
+            or sent is None
+            or sent.reaction is Reaction.HANDLED
+            or self.started_at is None
+        ):
             return False
         return (now if self.ended_at is None else self.ended_at) >= self.started_at + target.fizzle_seconds
 
@@ -346,7 +351,7 @@ class Machine(msgspec.Struct, kw_only=True):
         return Policy(
             fizzle_seconds=target.fizzle_seconds,
             exit_codes=target.exit_codes,
-            stays=target.stays,
+            stays=target.is_long_running,
             host_gives_memory="memory_bytes_per_processor" in target.host_gives,
             host_gives_disk="disk_gb_per_processor" in target.host_gives,
         )

@@ -264,7 +264,7 @@ class MachineWorker:
         leave = LeaveRequest(by_at=by_at, by_wall=by_wall, waiting_target=waiting_target, reason=reason)
         self._announced_leave = leave
         self.post(MachineEvent(kind=Event.LOWERED, deadline_at=self._announced_deadline, leave=leave))
-        if machine.spec.target.stays:
+        if machine.spec.target.is_long_running:
             self.post(MachineEvent(kind=Event.LEAVE))
         self._context.log_event(
             "machine.asked-to-leave",

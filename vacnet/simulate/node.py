@@ -278,7 +278,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             processors=effect.processors,
             deadline_at=math.inf if target.outlives_deadline else self.run_time(effect.deadline_at),
             extra_boot_seconds=self.extra_boot_seconds,
-            stays=target.stays,
+            stays=target.is_long_running,
             waits=target.spare_machines > 0,
             on_proof=lambda: self._prove(uuid),
             on_end=lambda code: self.end_machine(uuid, f"{code} toy", target.fizzle_seconds),

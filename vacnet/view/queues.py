@@ -6,8 +6,8 @@ import math
 from collections.abc import Collection
 
 from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.long_running.demand import counts_all_running
 from vacnet.agent.queues.asking import QueueWatch
-from vacnet.agent.queues.staying import counts_all_running
 from vacnet.api.why import QueueFacts
 from vacnet.decide.rule_version import Rules
 from vacnet.decide.target_status import NEVER, TargetReport, TargetStatus
@@ -24,7 +24,7 @@ def queue_of(target: ScheduledTarget, rules: Rules, now: float) -> QueueFacts | 
     unserved = 0 if status.demand.is_for_spares else status.demand.unserved
     failing = (one.factory for one in reports if one.live and one.row.asking is Asking.FAILED)
     return QueueFacts(
-        is_used=rules.knows_workers or target.definition.stays,
+        is_used=rules.knows_workers or target.definition.is_long_running,
         is_expected=not status.demand.is_known and now < target.local.queue.expires_at(status),
         waiting=jobs_waiting(status),
         asked_by=next((one.factory for one in reports if one.row.waiting_at == at), ""),

@@ -198,7 +198,7 @@ def _suspect(check: StartCheck) -> str:
 def _failed_here(check: StartCheck) -> str:
     back_off = check.local.back_off
     machines = "a machine" if back_off.count == 1 else f"{back_off.count} machines in a row"
-    code = "" if check.definition.stays else f" (last code {check.local.back_off_code})"
+    code = "" if check.definition.is_long_running else f" (last code {check.local.back_off_code})"
     why = f"{machines} failed here{code}"
     if back_off.no_work:
         why = "machines find work on other hosts, but not here"

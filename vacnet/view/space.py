@@ -242,7 +242,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             spare=status.demand.spare,
             past=past_share_of(self.scheduler, target),
             rollout=rollout_of(target, self.now),
-            stays=definition.stays,
+            stays=definition.is_long_running,
         )
 
     def _is_failing(self, target: ScheduledTarget, last: OutcomeState | None) -> bool:
@@ -350,7 +350,9 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
     def _why_back_off(self, target: ScheduledTarget) -> str:
         outcomes = self._outcomes(target.name)
         if outcomes and outcomes[-1].kind == Kind.ERROR:
-            return "machines fail" + ("" if target.definition.stays else f" with code {outcomes[-1].code}")
+            return "machines fail" + (
+                "" if target.definition.is_long_running else f" with code {outcomes[-1].code}"
+            )
         return "machines find no work" if target.demand.waiting else "no work"
 
 

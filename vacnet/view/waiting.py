@@ -136,7 +136,9 @@ def _job_started_at(agent: Agent, target: ScheduledTarget) -> float:
 
 def _waiting(target: ScheduledTarget, rule: str, factory: str) -> TargetProblem:
     name = target.name
-    named = "" if target.definition.stays and rule in FOR_PILOTS else f"; the rule {rule} prevents it"
+    named = (
+        "" if target.definition.is_long_running and rule in FOR_PILOTS else f"; the rule {rule} prevents it"
+    )
     cause = f"although there is room{named} ({advice_for(rule).verdict})"
     if rule in NEVER_FITS:
         cause = f"because its machines fit on no host (rule {rule})"

@@ -207,7 +207,7 @@ def _holders(scheduler: Scheduler, name: str, now: float) -> tuple[RoomHolder, .
             processors=counts.processors,
             max_wallclock_seconds=other.definition.max_wallclock_seconds,
             yield_seconds=other.definition.yield_seconds,
-            stays=other.definition.stays,
+            stays=other.definition.is_long_running,
         )
         for other, counts in others
         if counts.unfinished

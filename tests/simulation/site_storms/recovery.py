@@ -13,8 +13,8 @@ from tests.simulation.judge import needs_of
 from tests.simulation.site_storms.checks import require
 from tests.simulation.site_storms.plan import HOUR
 from tests.simulation.site_storms.storm import Storm
+from vacnet.agent.long_running.load import PATIENCE_MAX, RECENT_PART
 from vacnet.decide.host_failures import NOT_SUSPECTED
-from vacnet.decide.load import PATIENCE_MAX, RECENT_PART
 from vacnet.simulate.site import factory_name
 
 FRESH_SECONDS = 1200
@@ -108,7 +108,7 @@ def _wait(site, name, jobs, hangs, most):
 
 def _await_leaving(site):
     """Wait until only spare ones are left of the workers that stay. Others would take new jobs at once."""
-    for target in (one for one in site.targets.values() if one.stays):
+    for target in (one for one in site.targets.values() if one.is_long_running):
         steps = STEPS_DOWN * max(target.work_seconds, target.idle_seconds / 2)
         until = site.clock.now + PATIENCE_MAX * RECENT_PART * target.idle_seconds + steps
         while sum(len(node.running(target.name)) for node in site.nodes.values()) > target.spare_machines:

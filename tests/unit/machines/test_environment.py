@@ -97,6 +97,6 @@ def test_a_stored_spec_and_a_logged_command_have_no_secret(target):
         queue = { kind = 'http', url = 'https://a/jobs?key=hunter2', token = 'hunter2' }""")
     stored = encode_spec(spec(target=shop))
     assert b"hunter2" not in stored
-    assert decode_spec(stored).target.stays
+    assert decode_spec(stored).target.is_long_running
     assert decode_spec(stored).target.digest() == shop.digest()
     assert public_command(shop) == ["run", "-b", "redis://***@broker", "${KEY}"]

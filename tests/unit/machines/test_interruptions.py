@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.unit.machines.harness import until
-from tests.unit.machines.test_staying_workers import ASK, STAYING
+from tests.unit.machines.test_long_running_workers import ASK, STAYING
 from vacnet.api.conditions import MEMORY_KILL_SECONDS, OUTDATED_SIGNAL_SECONDS, UNHANDLED_SIGNAL_SECONDS
 from vacnet.machines.driver import Reaction, StopSignal, Usage
 from vacnet.machines.steps import HANDLER_DUE

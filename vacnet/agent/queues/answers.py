@@ -161,6 +161,6 @@ class CountedQueue(msgspec.Struct):
         if has_failed or self.on_the_way.is_emptied:
             jobs = 0
         is_open = jobs > 0 or not status.needs_probe
-        wanted = math.ceil(jobs / target.jobs_per_machine(target.min_processors))
+        wanted = math.ceil(jobs / target.slots_each)
         demand = Demand(DemandKind.COUNTED, waiting, unserved=jobs, wanted=wanted)
         return replace(status, state=WindowState.OPEN if is_open else status.state, demand=demand)

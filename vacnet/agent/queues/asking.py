@@ -121,7 +121,7 @@ class QueueWatch(msgspec.Struct):
             self.due = min(self.due, max(now, self._asked_at + gap))
 
     def record_load(self, running: int | None, *, has_moved: bool) -> None:
-        """Record the part of an answer that matters only for workers that stay."""
+        """Record the part of an answer that matters only for long-running workers."""
         self.running, self.has_moved = NOT_COUNTED if running is None else running, has_moved
 
     def record(self, waiting: int | None, now: float) -> None:

@@ -70,7 +70,7 @@ class SpareCount(msgspec.Struct):
         if not waiting or waiting < self._waiting or self.stuck_since == math.inf:
             self.stuck_since = now if waiting else math.inf
         self.stuck_since, self._waiting = max(self.stuck_since, status.proof_at or -math.inf), waiting
-        each = target.jobs_per_machine(target.min_processors)
+        each = target.slots_each
         # Machines that have taken a job since the answer may have taken one that it did not count.
         spare = max(0, min(status.jobs_unproven, jobs_expected - waiting)) // each
         fails = status.needs_probe and not status.jobs_set_aside
@@ -89,6 +89,6 @@ def with_spares_as_demand(status: TargetStatus, allowed: int) -> TargetStatus:
     """Return the status as if jobs waited for the missing spare machines, to start them in the same way."""
     if not (machines := min(status.demand.spare_wanted, allowed)):
         return status
-    jobs = machines * status.target.jobs_per_machine(status.target.min_processors)
+    jobs = machines * status.target.slots_each
     demand = replace(status.demand, kind=DemandKind.SPARE, unserved=jobs, wanted=machines)
     return replace(status, state=WindowState.OPEN, demand=demand)

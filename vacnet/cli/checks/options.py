@@ -30,7 +30,7 @@ def check_options(settings: Settings, targets: Iterable[Target]) -> Iterator[Fil
 
 def _is_reset(target: Target, option: str) -> bool:
     """Whether an option is set to its built-in value, which is how a target undoes `[defaults]`."""
-    if option == "proof" and target.stays:  # the built-in value has replaced the written one
+    if option == "proof" and target.is_long_running:  # the built-in value has replaced the written one
         return False
     field = OPTIONS[option].field
     return bool(getattr(target, field) == getattr(_BUILT_IN, field))

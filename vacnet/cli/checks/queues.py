@@ -38,7 +38,7 @@ class QueueChecks:
         except UnavailableError as error:
             otherwise = (
                 "running workers are kept, and at least one worker runs"
-                if target.stays
+                if target.is_long_running
                 else "workers are started to look for jobs"
             )
             effect = f"another host polls the queue, or else {otherwise}"
@@ -82,7 +82,7 @@ async def _check_worker(target: Target, queue: Queue) -> list[Found]:
 def _check_delayed_jobs(target: Target, queue: Queue) -> Iterator[Problem]:
     """AMQP tells neither what a worker holds, nor the type of a queue."""
     holds_jobs = queue.kind in {QueueKind.CELERY, QueueKind.DRAMATIQ} and queue.is_on_rabbitmq
-    if holds_jobs and target.stays and not (queue.management_url or target.spare_machines):
+    if holds_jobs and target.is_long_running and not (queue.management_url or target.spare_machines):
         text = (
             "a worker that holds a delayed job or a retry looks idle, and is restarted again and again; "
             "a quorum queue drops the job after 20 restarts"

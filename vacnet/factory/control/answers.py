@@ -189,7 +189,9 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
 
     def _with_stays(self, found: _Machines) -> _Machines:
         """Mark long-running workers. Neither the record nor other factories say which they are."""
-        names = {name for name, target in self.agent.scheduler.targets.items() if target.definition.stays}
+        names = {
+            name for name, target in self.agent.scheduler.targets.items() if target.definition.is_long_running
+        }
         marked = (msgspec.structs.replace(one, stays=one.target in names) for one in found.machines)
         return msgspec.structs.replace(found, machines=tuple(marked))
 

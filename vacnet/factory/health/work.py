@@ -33,7 +33,7 @@ from vacnet.problems import Problem
 from vacnet.quantities import duration_in_words, plural
 from vacnet.record.rows import MachineRecord, RecordError
 from vacnet.record.store import Record
-from vacnet.view.staying import IgnoredRequests, queues_that_stand_still
+from vacnet.view.long_running import IgnoredRequests, queues_that_stand_still
 from vacnet.view.waiting import WaitingJobs
 from vacnet.view.work import UselessTargets, failing_targets, startable_targets, why_idle
 
@@ -142,7 +142,9 @@ class WorkWatch:
     async def _describe(self, target: str, cause: Problem) -> Problem:
         """Return a warning for a target, with the message of its last machine here, and what to do."""
         text, agent = f"{target} {cause.text}", self._agent()
-        stays = target in agent.scheduler.targets and agent.scheduler.targets[target].definition.stays
+        stays = (
+            target in agent.scheduler.targets and agent.scheduler.targets[target].definition.is_long_running
+        )
         with suppress(RecordError):  # reported by the record itself
             ended = await self._record.recent(MACHINES_READ)
             if last := next((one for one in ended if one.target == target), None):

@@ -106,7 +106,8 @@ class Rollouts(msgspec.Struct):
         name, local = target.name, target.local
         error = f": {local.not_made}" if local.not_made_seconds else ""
         if not error and (last := await self._last_failure(target)):
-            error = f": {describe_end(last, self.agent().settings.factory, stays=target.definition.stays)}"
+            end = describe_end(last, self.agent().settings.factory, stays=target.definition.is_long_running)
+            error = f": {end}"
         remedy = (
             f"roll back with `vacnet config push --undo`, or try again with `vacnet target restart {name}`"
         )

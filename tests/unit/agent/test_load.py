@@ -1,7 +1,7 @@
-"""How many slots workers that stay need. `tests/simulation/test_staying.py` has whole sites."""
+"""How many slots workers that stay need. `tests/simulation/test_long_running.py` has whole sites."""
 
+from vacnet.agent.long_running.load import FIRST_STEP, Need, Reading
 from vacnet.config.model import Target
-from vacnet.decide.load import FIRST_STEP, Need, Reading
 from vacnet.decide.target_status import QueueAnswer
 
 TARGET = Target(name="t", idle_seconds=120, fizzle_seconds=30)

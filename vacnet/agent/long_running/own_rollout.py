@@ -89,7 +89,7 @@ class OwnRollout(msgspec.Struct):
 
     def is_outdated(self, machine: OwnMachine) -> bool:
         """Return whether a machine runs something else than its target, and is of a kind that is replaced."""
-        is_replaced = machine.definition.stays or machine.is_idle
+        is_replaced = machine.definition.is_long_running or machine.is_idle
         return is_replaced and bool(self.revision) and machine.definition.revision not in {b"", self.revision}
 
     def _is_current(self, machine: OwnMachine) -> bool:

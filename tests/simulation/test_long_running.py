@@ -9,7 +9,7 @@ from tests.simulation.workers import ASKS, HOUR, Run, at_hour
 from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, QueueAnswered, SettingsChanged
 from vacnet.outcomes import Kind
 from vacnet.simulate.node import Node
-from vacnet.view.staying import IgnoredRequests, queues_that_stand_still
+from vacnet.view.long_running import IgnoredRequests, queues_that_stand_still
 
 pytestmark = pytest.mark.medium
 

@@ -1,4 +1,4 @@
-"""The demand of a target whose workers stay. `decide.load` has the rules; `agent.leaving` ends workers."""
+"""The demand of a target with long-running workers: follows its queue, and feeds `load` and `plan`."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.long_running.load import Keep, Need, Reading
 from vacnet.agent.queues.asking import GAP_SECONDS_MIN
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.host_failures import LocalBackOff
-from vacnet.decide.load import Keep, Need, Reading, slots_each
 from vacnet.decide.rollout import Replacement
 from vacnet.decide.target_status import QueueAnswer, TargetReport, TargetStatus
 from vacnet.gossip.rows import NOT_COUNTED, RUNNING_MAX
@@ -24,7 +24,7 @@ HURRY_PART = 0.2
 """While workers are being added, the queue is asked after this part of `work_seconds`."""
 
 
-class StayingWorkers(msgspec.Struct):
+class LongRunningDemand(msgspec.Struct):
     """One target with `idle_seconds`. Every factory follows all answers, and so comes to the same numbers."""
 
     local: LocalTarget
@@ -62,7 +62,7 @@ class StayingWorkers(msgspec.Struct):
 
     @property
     def _spare_slots(self) -> int:
-        return self.local.target.spare_machines * slots_each(self.local.target)
+        return self.local.target.spare_machines * self.local.target.slots_each
 
     @property
     def _slots_kept(self) -> int:
@@ -112,13 +112,13 @@ class StayingWorkers(msgspec.Struct):
         """Return the status with the missing workers. Without an answer, one keeps the jobs going."""
         if self._answer is None and now < self.local.queue.expires_at(status):
             return self.local.queue.without_answer(status, now)
-        slots, each = status.jobs_unproven, slots_each(status.target)
+        slots, each = status.jobs_unproven, status.target.slots_each
         missing = max(0, (self.need.slots if self._answer else 1) - slots)
         if self._answer:
             missing = max(missing, replacement.slots_missing(slots, self._slots_kept, each))
         may_add_spares = not missing and not status.needs_probe
         demand = Demand(
-            DemandKind.STAYING if self._answer else DemandKind.UNANSWERED,
+            DemandKind.LONG_RUNNING if self._answer else DemandKind.UNANSWERED,
             waiting=self._answer.waiting if self._answer else 0,
             unserved=missing,
             wanted=math.ceil(missing / each),
@@ -138,7 +138,7 @@ def counts_all_running(status: TargetStatus) -> bool:
 
 def _reading_of(status: TargetStatus) -> Reading:
     target, answer, slots = status.target, status.answer, status.jobs_unproven
-    machines, each = status.machines_running + status.machines_starting, slots_each(target)
+    machines, each = status.machines_running + status.machines_starting, target.slots_each
     leaving = max(0, machines - math.ceil(slots / each))  # each has at least one job, or it would have gone
     return Reading(
         answer,

@@ -1,4 +1,4 @@
-"""Asks workers that stay to leave: those that are surplus, outdated, old, or not wanted on this host.
+"""Asks long-running workers to leave: those that are surplus, outdated, old, or not wanted on this host.
 
 Nobody needs to know which of them is busy, because a busy one finishes its job first. `take_back.py` asks
 workers to leave for other targets.
@@ -14,8 +14,8 @@ import msgspec
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.events import AskToLeave
+from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.replacing import Replacing
 from vacnet.agent.spares import jobs_stopped_first
 from vacnet.api.rules import Rule
 from vacnet.decide import tickets
@@ -70,7 +70,7 @@ class Leaving(msgspec.Struct):
     def _why_none_stays(self) -> str:
         if self.capacity.host.facts.draining:
             return DRAINED
-        if not self.target.definition.stays:
+        if not self.target.definition.is_long_running:
             return EDITED
         check = StartCheck(self.target, self.capacity, self.now)
         return next((reason for rule, reason in NOT_WANTED.items() if CONSTRAINTS[rule](check)), "")

@@ -1,4 +1,4 @@
-"""How many workers that stay a target needs, from the answers of its queue alone.
+"""How many long-running workers a target needs, from the answers of its queue alone.
 
 All numbers are *slots*: a worker has one for each job that it runs at once. `Need` grows in steps while jobs
 wait, and `Keep` shrinks in steps once they have not for a while. Workers are started up to the first, and
@@ -40,11 +40,6 @@ FIRST_PART = 1 / 16
 MISTAKE_PART = 0.5
 """A step down was a mistake if jobs wait again within this part of `idle_seconds`."""
 PATIENCE_FACTOR, PATIENCE_MAX = 4, 64
-
-
-def slots_each(target: Target) -> int:
-    """Return the slots of the smallest worker."""
-    return target.jobs_per_machine(target.min_processors)
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -163,7 +158,7 @@ class Need(msgspec.Struct):
         pause = max(STEP_SECONDS, self._stepped_at - self.moved_at if slots >= self._ceiling else 0.0)
         if self._waiting_since == math.inf:
             self._waiting_since = self._stepped_at = at
-            self._ceiling = slots + max(slots, FIRST_STEP * slots_each(target))
+            self._ceiling = slots + max(slots, FIRST_STEP * target.slots_each)
         elif needed > self._ceiling and not drains and at >= self._stepped_at + pause:
             self._ceiling, self._stepped_at = 2 * self._ceiling, at
         is_sure = reading.is_exact or not slots or at >= self._waiting_since + CONFIRM_SECONDS
@@ -208,7 +203,7 @@ class Keep(msgspec.Struct):
         if self.slots <= peak:
             self.slots, self._step = peak, 0
         elif self._stepped_at is None or at >= self._stepped_at + self.seconds(target) / SHRINK_STEPS:
-            self._step = max(2 * self._step, slots_each(target), int(FIRST_PART * self.slots))
+            self._step = max(2 * self._step, target.slots_each, int(FIRST_PART * self.slots))
             self.slots, self._stepped_at = max(peak, self.slots - self._step), at
 
     def _judge_step(self, target: Target, at: float, *, lacks_slots: bool) -> None:

@@ -13,12 +13,11 @@ import msgspec
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
+from vacnet.agent.long_running.own_rollout import Vacated
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.own_rollout import Vacated
 from vacnet.api.rules import LACKS_ROOM, Rule
 from vacnet.decide import tickets
 from vacnet.decide.demand import DemandKind
-from vacnet.decide.load import slots_each
 from vacnet.decide.rollout import Replacement
 from vacnet.gossip.rows import TargetRow
 
@@ -62,7 +61,7 @@ class Replacing(msgspec.Struct):
 
     def _slots_to_vacate(self) -> int:
         space = self.target.space
-        return space.replacement.slots_to_vacate(space.status.jobs_unproven, slots_each(space.local.target))
+        return space.replacement.slots_to_vacate(space.status.jobs_unproven, space.local.target.slots_each)
 
     def leavers(self, machines: Sequence[OwnMachine], surplus: int) -> Iterator[OwnMachine]:
         """Yield those of this host's machines that go, if the space has so many slots more than it needs.

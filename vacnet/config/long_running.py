@@ -1,4 +1,4 @@
-"""The built-in values of a target whose workers stay. Those for pilots would not suit it."""
+"""The built-in values of a target with long-running workers. Those for pilots would not suit it."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ FIZZLE_SECONDS = 30
 MIN_WALLCLOCK_SECONDS = 600
 
 
-def with_staying_defaults(target: Target, written: Container[str]) -> Target:
+def with_long_running_defaults(target: Target, written: Container[str]) -> Target:
     """Return the target with these values for the options that are not `written`."""
     if "idle_seconds" not in written and target.has_count and target.runs_as_is:
         target = replace(target, idle_seconds=IDLE_SECONDS)
-    if not target.stays:
+    if not target.is_long_running:
         return target
     defaults = {
         "fizzle_seconds": FIZZLE_SECONDS,

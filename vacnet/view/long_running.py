@@ -1,4 +1,4 @@
-"""Warnings about workers that stay: they take no jobs, or do not leave when asked."""
+"""Warnings about long-running workers: they take no jobs, or do not leave when asked."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.long_running.demand import counts_all_running
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.queues.staying import counts_all_running
 from vacnet.api.conditions import (
     FAILING_STREAK,
     IDLE_LEAVING_SECONDS,
@@ -72,16 +72,17 @@ class IgnoredRequests:
             }:
                 self._reported |= late
                 text = f"{plural(len(late), 'machine')} of {name} did not leave when asked"
-                remedy = (
-                    f"{OTHER_SIGNAL if target.definition.stays else NO_SIGNAL}; `vacnet stop` kills a machine"
-                )
+                advice = OTHER_SIGNAL if target.definition.is_long_running else NO_SIGNAL
+                remedy = f"{advice}; `vacnet stop` kills a machine"
                 problems.append(TargetProblem("machines.not-leaving", text, remedy, target=name))
         return problems
 
     def _late_at(self, target: ScheduledTarget, machine: OwnMachine) -> float:
         if machine.leave_by is None:
             return math.inf
-        if not machine.definition.stays:  # it may be a worker that waits for ever, and needs `idle_seconds`
+        if (
+            not machine.definition.is_long_running
+        ):  # it may be a worker that waits for ever, and needs `idle_seconds`
             may_wait = target.demand.is_empty and target.definition.proof is Proof.FIZZLE
             has_shown_work = machine.proved_at is not None and not machine.proved_by_age
             return machine.leave_by + UNSIGNALLED_SECONDS if may_wait and not has_shown_work else math.inf
