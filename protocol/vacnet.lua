@@ -100,6 +100,12 @@ local SHAPES = {
         { "can_vacate", "bool" },
         { "stopped", "bool" },
         { "has_run", "bool" },
+        { "outdated_serving", "int" },
+        { "at_start", "int" },
+    },
+    Workers = {
+        { "count", "int" },
+        { "processors", "int" },
     },
     TargetRow = {
         { "target", "str" },
@@ -152,6 +158,7 @@ local SHAPES = {
         { "use", "shape", "Use" },
         { "running", "int" },
         { "rollout", "shape", "Rollout" },
+        { "workers", "shape", "Workers" },
     },
     Announce = {
         { "start", "int" },

@@ -1,18 +1,14 @@
 """Outdated workers and spare machines are replaced a few at a time, and only by successors that work."""
 
 import pytest
-from msgspec.structs import replace
 
-from tests.simulation.workers import ASKS, Run
-from vacnet.agent.events import MachineNotMade, QueueAnswered, RestartOrdered, SettingsChanged
+from tests.simulation.deployed_site import BROKEN, BUSY, MISSING, NEW, NO_JOBS, OLD, PULLED, STAYS, Site
+from tests.simulation.workers import ASKS
+from vacnet.agent.events import QueueAnswered, RestartOrdered
 from vacnet.simulate.node import Node
 
 pytestmark = pytest.mark.medium
 
-STAYS = 'target_share = 1\nwork_command = "/bin/count"\nidle_seconds = 120\n'
-BUSY = "jobs = [[0, 100000]]\nwork_seconds = 5"
-NO_JOBS = "jobs = [[99, 1]]"
-OLD, NEW, BROKEN, MISSING, PULLED = b"old", b"new", b"broken", b"missing", b"pulled"
 SITES = {
     "full-hosts": (4, 4, STAYS, BUSY),
     "at-its-cap": (4, 16, STAYS + "max_machines_running = 16", BUSY),
@@ -22,56 +18,6 @@ SITES = {
 }
 """Each has 16 machines."""
 WITH_ROOM = ("spare-workers", "spare-machines")
-
-
-class Site:
-    """The target `app`. Its machines crash after `crash_seconds` if their revision is `BROKEN`."""
-
-    def __init__(self, monkeypatch, hosts, processors, options, payload):
-        self.run, self.crash_seconds = Run(hosts, processors, {"app": (options, payload)}), 2
-        self.nodes, self.clock, self.fewest, self.most = self.run.nodes, self.run.clock, 1000, 0
-        self.bad_host, start = None, Node._start_machine
-        monkeypatch.setattr(Node, "_start_machine", lambda node, order: self._start(start, node, order))
-        self.deploy(OLD)
-        self.run.until(200)
-
-    def _start(self, start, node, order):
-        if (revision := order.target.revision) in {MISSING, PULLED}:
-            event = MachineNotMade(order.uuid, "no image", 20, is_failure=revision == MISSING)
-            self.clock.after(1, node.tell, event)
-            return
-        start(node, order)
-        if revision.startswith(BROKEN) or node is self.bad_host:
-            self.clock.after(self.crash_seconds, node.end_machine, order.uuid, "700 crashed", 30)
-
-    def deploy(self, revision, nodes=None, **options):
-        for node in nodes or self.nodes:
-            targets = tuple(replace(one, revision=revision, **options) for one in node.settings.targets)
-            node.settings = replace(node.settings, targets=targets)
-            node.tell(SettingsChanged(node.settings))
-
-    def serving(self):
-        """Return the revision of each machine that takes jobs."""
-        targets = (node.agent.scheduler.targets["app"] for node in self.nodes if node.agent)
-        return [
-            one.definition.revision for app in targets for one in app.local.unfinished() if not one.leave_by
-        ]
-
-    def watch(self, seconds):
-        """Let time pass; note the fewest machines that work, and the most that there are."""
-        for _ in range(seconds):
-            self.run.until(self.clock.now + 1)
-            serving = self.serving()
-            self.fewest = min(self.fewest, serving.count(OLD) + serving.count(NEW))
-            self.most = max(self.most, len(serving))
-        return self.serving()
-
-    def rows(self):
-        return [node.agent.gossip.table.me.targets["app"].rollout for node in self.nodes]
-
-    @property
-    def is_stopped(self):
-        return any(row.stopped for row in self.rows())
 
 
 @pytest.mark.parametrize("name", SITES)
@@ -206,7 +152,7 @@ def test_one_crash_among_many_successors_does_not_stop_the_replacing(monkeypatch
     assert (site.watch(600), site.is_stopped) == ([NEW] * 16, False)
 
 
-def test_after_a_stop_old_workers_are_the_last_to_leave(monkeypatch):
+def test_after_a_stop_only_new_workers_leave_for_being_idle(monkeypatch):
     site = Site(monkeypatch, *SITES["full-hosts"])
     site.deploy(NEW)
     while sum(row.passed for row in site.rows()) < 2:
@@ -215,10 +161,11 @@ def test_after_a_stop_old_workers_are_the_last_to_leave(monkeypatch):
         for uuid in [uuid for uuid in node.workers if node.machines[uuid].definition.revision == NEW][:1]:
             node.end_machine(uuid, "700 crashed", 30)
     old = site.watch(120).count(OLD)
-    assert (site.is_stopped, 0 < old < 16, NEW in site.serving()) == (True, True, True)
+    assert site.is_stopped
+    assert 0 < old < 16
+    assert NEW in site.serving()
     site.run.space.workloads["app"].queue.waiting = lambda _now: 0
-    while serving := site.watch(1):
-        assert NEW not in serving or serving.count(OLD) == old
+    assert site.watch(600) == [OLD] * old
 
 
 def test_an_edit_on_one_host_is_not_vouched_for_by_the_old_workers_of_others(monkeypatch):

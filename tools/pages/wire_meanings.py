@@ -118,6 +118,11 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "use": ("", "what the target has had on this factory; left out while shares have no memory"),
         "running": ("jobs", "that workers which stay held at that answer; left out if they are not counted"),
         "rollout": ("", "the replacing of outdated machines on this factory; left out if all of it is 0"),
+        "workers": ("", "this factory's long-running workers; left out if there are none"),
+    },
+    "Workers": {
+        "count": ("machines", "long-running workers that were not asked to leave"),
+        "processors": ("processors", "of those workers"),
     },
     "Rollout": {
         "restarts": ("", "how often a restart of the target was ordered: the highest number in any row"),
@@ -133,9 +138,14 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "slots_vacated": ("jobs", "of machines that were asked to leave before their successors ran"),
         "slots_largest": ("jobs", "that the largest outdated machine can run"),
         "has_lasted": ("", "whether a successor that passed here was started two minutes ago"),
-        "can_vacate": ("", "whether only a lack of room keeps a successor from starting here"),
+        "can_vacate": ("", "whether a successor could start here if outdated machines left first"),
         "stopped": ("", "whether successors have failed here, and the space has stopped replacing"),
         "has_run": ("", "whether a machine has worked here since the target last changed what it runs"),
+        "outdated_serving": ("machines", "the outdated ones that were not asked to leave; 0 if not known"),
+        "at_start": (
+            "machines",
+            "that were here when the rollout began, less those that left for other reasons",
+        ),
     },
     "Use": {
         "had_millionths": ("millionths", "processors x weight, as an average in which the past fades"),

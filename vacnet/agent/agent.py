@@ -142,7 +142,8 @@ class Agent:
     def _record_news(
         self, local: LocalTarget, machine: OwnMachine, event: events.MachineNews, now: float
     ) -> None:
-        rollout = self.scheduler.targets[local.target.name].rollout
+        target = self.scheduler.targets[local.target.name]
+        space, rollout = target.space, target.rollout
         match event:
             case events.MachineStarted() if machine.started_at is None:
                 machine.silent = event.silent
@@ -159,7 +160,8 @@ class Agent:
             case events.GpusFound():
                 local.set_gpus(machine, event.gpus)
             case events.MachineEnded() if machine.unfinished:
-                local.end(machine, event.outcome, event.lived_seconds, now)
+                outcome = space.source.judge_end(machine, event.outcome, space.others, now)
+                local.end(machine, outcome, event.lived_seconds, now)
                 rollout.note_end(machine, event.outcome, now)
                 code = event.outcome.wire_code
                 self.activity.add_end(local.target.name, self.settings.factory, code, now)
@@ -218,9 +220,7 @@ class Agent:
                 local.restarts += 1
                 self._effects.append(events.PersistRestart(event.target, local.restarts))
             case events.QueueAnswered():
-                local.queue.record(event.waiting, now)
-                if local.target.is_long_running and event.waiting is not None:
-                    local.queue.record_load(event.running, has_moved=event.has_moved)
+                target.space.source.record_answer(event, now)
                 self._refresh([target], now)
                 return
             case events.QueueChanged():

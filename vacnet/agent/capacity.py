@@ -6,13 +6,15 @@ Free room is computed each time, so no counter can go wrong.
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.claims import AwaitedRoom, OwnClaim, OwnReservation, OwnTurn
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.long_running.own_rollout import OwnRollout
+from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import SpaceTarget, new_space_target
 from vacnet.api.rules import Reason, Rule
@@ -97,13 +99,14 @@ class ScheduledTarget(msgspec.Struct):
     def switch_queue(self, host: Host, rules: Rules, now: float) -> bool:
         """Begin or cease to ask its queue; return whether that is a change."""
         local, definition = self.local, self.definition
-        if not (definition.has_count or local.queue.since is not None or self.space.staying):
-            return False
-        asks = (rules.knows_workers or definition.is_long_running) and self.offered and definition.has_count
+        switched = self.space.choose_source(rules, is_offered=self.offered)
+        if not definition.has_count and local.queue.since is None:
+            return switched
+        asks = self.offered and definition.has_count and self.space.source.can_ask(rules)
         is_held = local.hold.held or self.name in host.facts.holds
-        switched = local.queue.enable(now, is_enabled=asks and not host.is_settling, is_held=is_held)
+        switched |= local.queue.enable(now, is_enabled=asks and not host.is_settling, is_held=is_held)
         switched |= local.queue.set_declined(now, is_declined=host.facts.declines(self.name))
-        return self.space.follow_demand(is_enabled=asks and rules.knows_demand) or switched
+        return switched
 
     @property
     def name(self) -> str:
@@ -223,6 +226,8 @@ class Capacity(msgspec.Struct):
         for target in self.targets.values():
             if target is own or (own is not None and own.may_borrow(target, now)):
                 continue
+            if target.rollout.vacancies:
+                yield from target.rollout.room_kept()
             processors, machines, room = (
                 target.processors_claimed,
                 max(1, target.claim.machines),
@@ -284,6 +289,16 @@ class Capacity(msgspec.Struct):
         can_be_joined = any(target.min_wallclock_seconds < longest for target in offered)
         return (
             placement.superslots(self.machines(without), slot_size) if slot_size > 1 and can_be_joined else ()
+        )
+
+    def machines_that_fit(
+        self, target: ScheduledTarget, room: Resources, gone: Iterable[OwnMachine], now: float
+    ) -> int:
+        """Return how many machines fit into the room that others leave, outside unsuitable superslots."""
+        slots = self.superslots(without={*(one.uuid for one in gone), *self.epilogs})
+        blocked = sum(slot.processors for slot in slots if not slot.suits(target.definition, now))
+        return placement.machines_that_fit(
+            target.definition, replace(room, processors=room.processors - blocked)
         )
 
     def place(self, target: ScheduledTarget, now: float, free: Resources | None = None) -> Placement:

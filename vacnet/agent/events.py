@@ -61,16 +61,15 @@ class AskQueue(msgspec.Struct, frozen=True):
 
 
 class AskToLeave(msgspec.Struct, frozen=True):
-    """Bring a machine's `shutdowntime` forward, but never put it off. Its real deadline stays.
-
-    A long-running worker also gets its one signal.
-    """
+    """Bring a machine's `shutdowntime` forward, but never put it off. Its real deadline stays."""
 
     uuid: str
     leave_by: float
     waiting_target: str
     reason: str = ""
     """Why a long-running worker should leave, if not for a `waiting_target`."""
+    by_signal: bool = False
+    """Whether it is a long-running worker, which also gets its one signal."""
 
 
 class StopMachine(msgspec.Struct, frozen=True):

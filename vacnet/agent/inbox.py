@@ -111,9 +111,7 @@ class GossipInbox(msgspec.Struct):
     def _is_still_empty(self, name: str, change: RowChange, now: float) -> bool:
         """Return whether a row only says once more that no job waits; it is read when that expires."""
         target = self.scheduler.targets.get(name)
-        if target is None or not target.demand.is_empty:
-            return False
-        if target.space.staying and target.space.staying.keep.slots:  # each answer may be a step down
+        if target is None or not target.demand.is_empty or target.space.source.needs_every_answer:
             return False
         return not change.after.waiting and is_same_answer(change.before, change.after, now)
 

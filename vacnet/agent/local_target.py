@@ -217,9 +217,9 @@ class LocalTarget(msgspec.Struct):
         self._invalidate_counts()
 
     def ask_to_leave(self, machine: OwnMachine, leave_by: float) -> None:
-        machine.is_leaving, machine.leave_by = True, leave_by
-        if machine.definition.is_long_running:
+        if machine.is_serving:
             self.jobs.take_back(machine)
+        machine.is_leaving, machine.leave_by = True, leave_by
         self._invalidate_counts()
 
     def count_as_staying(self, overdue_at: float, now: float) -> bool:
@@ -347,7 +347,7 @@ class LocalTarget(msgspec.Struct):
         self.jobs.has_target_error = outcome.kind is not Kind.NOWORK
         if not (machine.is_counted and outcome.kind is Kind.NOWORK):
             self.count_nowork(machine)
-        elif not self.target.is_long_running:  # after such an edit, nothing would judge it
+        else:
             self.jobs.unjudged.append(machine)
             if self.fitness is not Fitness.UNFIT:
                 self.queue.ask_why_no_work(self.target, now)

@@ -15,13 +15,12 @@ from collections.abc import Collection
 
 import msgspec
 
-from vacnet.agent.long_running.demand import counts_all_running
+from vacnet.agent.demand_source import DemandSource
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.queues.set_aside import has_found_work
 from vacnet.config.model import Proof
 from vacnet.decide import tickets
 from vacnet.decide.backoff import WindowState
-from vacnet.decide.demand import DemandKind
 from vacnet.decide.target_status import TargetReport, TargetStatus
 from vacnet.gossip.rows import TargetRow
 
@@ -114,7 +113,12 @@ class Overflow(msgspec.Struct):
         return min((at for at in times if at > now), default=math.inf)
 
     def review(
-        self, status: TargetStatus, reports: Collection[TargetReport], members: CountedMembers, now: float
+        self,
+        status: TargetStatus,
+        source: DemandSource,
+        reports: Collection[TargetReport],
+        members: CountedMembers,
+        now: float,
     ) -> None:
         """Follow the target's status; `reports` has this factory's own too."""
         is_in_use = status.demand.waiting or status.jobs_unproven  # otherwise the rows do not matter
@@ -122,11 +126,15 @@ class Overflow(msgspec.Struct):
         live = [(delay, one) for delay, one in tiers if one.live]
         self._booting.note(status, [one.row for delay, one in live if delay], now)
         room = sum(one.row.can_start for delay, one in live if delay < self.after_seconds)
-        booting = self._booting.jobs + _slots_starting(status, [one.row for delay, one in live if not delay])
+        at_home = [one.row for delay, one in live if not delay]
+        booting = self._booting.jobs + source.slots_starting(status, at_home)  # a guess spends no money
         self.machines, self.held_back = self._allowed(status, members, room, booting, now)
         self.offered_at = min(self.offered_at, now) if self.machines else math.inf
         fit = [one for delay, one in live if not (delay or one.row.doubted)]
-        self._slots_at_home = _room_at_home(status, fit, members) * status.target.slots_each
+        may_move = source.can_move and status.demand.has_count and not status.demand.is_for_spares
+        self._slots_at_home = (
+            _room_at_home(status, fit, members) * status.target.slots_each if may_move else 0
+        )
         self._room_since = min(self._room_since, now) if self._slots_at_home else math.inf
 
     def _allowed(
@@ -167,21 +175,8 @@ def _machines_missing(status: TargetStatus) -> int:
     return min(missing, for_jobs, tickets.machines_left(status, ()))
 
 
-def _slots_starting(status: TargetStatus, rows: Collection[TargetRow]) -> int:
-    """Return the slots of long-running workers, and that may have yet to take their first job.
-
-    Where running jobs are not counted, demand guesses that some of them are busy. A guess spends no money.
-    """
-    if status.demand.kind is not DemandKind.LONG_RUNNING or counts_all_running(status):
-        return 0
-    young = sum(row.machines_starting + row.machines_running - row.proven_running for row in rows)
-    return young * status.target.slots_each
-
-
 def _room_at_home(status: TargetStatus, fit: Collection[TargetReport], members: CountedMembers) -> int:
     """Return for how many long-running workers the fit own hosts have room."""
-    if status.demand.kind is not DemandKind.LONG_RUNNING:
-        return 0
     if tickets.machines_left(status):
         return sum(one.row.can_start for one in fit)
     # At its cap no host offers room for a target, so one worker tries.

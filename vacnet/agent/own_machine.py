@@ -15,7 +15,7 @@ from vacnet.agent.events import Ticket
 from vacnet.config.model import Proof, Target
 from vacnet.decide.placement import Allocation
 from vacnet.decide.target_status import WindowIdentity
-from vacnet.gossip.rows import BackoffWindow, TargetRow
+from vacnet.gossip.rows import BackoffWindow, TargetRow, Workers
 from vacnet.outcomes import EMPTIED, Blame, Kind, Outcome
 
 REVOKE_FACTOR = 6
@@ -195,7 +195,7 @@ def count_machines(
         if machine.ended_at is not None:
             continue
         is_proven, started_at = machine.proved_at is not None, machine.started_at
-        jobs += 0 if is_proven and not machine.definition.is_long_running else machine.jobs
+        jobs += 0 if is_proven and not machine.is_serving else machine.jobs
         if started_at is None:
             starting += 1
             processors_starting += machine.processors
@@ -226,8 +226,14 @@ def count_machines(
         proven_running=proven_running,
         processors_leaving=leaving,
         jobs_unproven=jobs,
+        workers=_count_workers(machines),
     )
     return MachineCounts(row, tuple(_allocations(machines)), is_due, changes_at)
+
+
+def _count_workers(machines: Iterable[OwnMachine]) -> Workers | None:
+    sizes = [machine.processors for machine in machines if machine.jobs and machine.is_serving]
+    return Workers(len(sizes), sum(sizes)) if sizes else None
 
 
 def _allocations(machines: Iterable[OwnMachine]) -> Iterator[Allocation]:

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 from vacnet.agent import events
 from vacnet.agent.events import Restored
+from vacnet.agent.long_running.demand import count_as_worker
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.saved_target import SavedTarget
 from vacnet.agent.scheduler import Scheduler
@@ -85,7 +86,7 @@ def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) ->
     )
     machine.guess_definition(local.target)
     if machine.definition.is_long_running:
-        machine.waits, machine.jobs = False, 0 if saved.is_leaving else machine.jobs
+        count_as_worker(machine)
         scheduler.targets[local.target.name].has_long_running = True
     scheduler.targets[local.target.name].has_spares |= machine.waits
     yield saved.created_at, lambda _at: local.add(machine)

@@ -308,17 +308,21 @@ class Scheduler:
 
     def _review_rollouts(self, now: float) -> None:
         for target in self.in_turn(one for one in self.targets.values() if one.may_roll_out):
-            look = Replacing(target, self.capacity, now)
-            if look.review():
-                self._update(target, now)
-            self.wake(look.due)
+            self._review_rollout(target, now)
+
+    def _review_rollout(self, target: ScheduledTarget, now: float) -> None:
+        look = Replacing(target, self.capacity, now)
+        if look.review():
+            self._update(target, now)
+        self.wake(look.due)
 
     def _review_long_running(self, now: float) -> None:
         for target in self.in_turn(one for one in self.targets.values() if one.has_long_running):
             look = Leaving(target, self.capacity, now)
-            if asked := list(look.review()):
+            if asked := look.review():
                 self.effects += asked
                 self._update(target, now)
+                self._review_rollout(target, now)
             self.wake(look.due)
 
     def _review_spares(self, now: float) -> None:
@@ -338,7 +342,7 @@ class Scheduler:
         takes_back = self.rules.knows_workers and any(
             one.definition.yields or one.has_spares for one in targets
         )
-        keeps_room = bool(self.large) and any(target.space.counted for target in targets)
+        keeps_room = bool(self.large) and any(target.space.source.counts_jobs for target in targets)
         for target in self.in_turn():
             if takes_back or keeps_room:
                 announce_possible(target, self.capacity)

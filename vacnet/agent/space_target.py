@@ -15,9 +15,11 @@ from collections.abc import Iterator, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.agent.demand_source import DemandSource, Situation
 from vacnet.agent.events import AgentSettings, AskQueue, PersistHold, PersistRestart, PersistWindow
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.long_running.demand import LongRunningDemand
+from vacnet.agent.long_running.plan import Plan
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.overflow import Overflow
 from vacnet.agent.queues.answers import CountedQueue
@@ -28,6 +30,7 @@ from vacnet.decide import backoff
 from vacnet.decide.backoff import Scale, Strays, WindowState
 from vacnet.decide.host_failures import fails_on_most_hosts
 from vacnet.decide.rollout import Replacement
+from vacnet.decide.rule_version import Rules
 from vacnet.decide.shares import Turnover
 from vacnet.decide.target_status import (
     RESERVATION_SECONDS_MAX,
@@ -53,6 +56,7 @@ class SpaceTarget(msgspec.Struct):
     local: LocalTarget
     factory: str
     """The name of this factory."""
+    source: DemandSource
     totals: TargetTotals
     status: TargetStatus
     """The status without this factory among the candidates."""
@@ -62,10 +66,6 @@ class SpaceTarget(msgspec.Struct):
     """Factories whose rows have changed since they were read."""
     turnover: Turnover = msgspec.field(default_factory=Turnover)
     growth: Growth = msgspec.field(default_factory=Growth)
-    counted: CountedQueue | None = None
-    """None unless its queue is asked under version 4 of the rules."""
-    staying: LongRunningDemand | None = None
-    """In its place, if workers stay. No older factory has such a target, so any version will do."""
     backlog: Backlog = msgspec.field(default_factory=Backlog)
     overflow: Overflow | None = None
     """None unless this factory is in reserve."""
@@ -99,36 +99,39 @@ class SpaceTarget(msgspec.Struct):
         self._orders.ordered_at = now
         self.mark_changed()
         self.local.queue.ask_soon(now)
-        if self.staying:
-            self.staying.need.try_again()
+        self.source.woken()
 
     def edited(self, now: float) -> None:
         """End the back-off after an edit of the target, on the first and on the last host that gets it."""
         self.local.end_pauses(now)
         self.local.queue.restart(now)
-        if self.counted:
-            self.counted.spares.paused_until = -math.inf
-        if self.staying:
-            self.staying.need.try_again()
+        self.source.edited()
         has_it = {report.row.digest == self.local.digest for report in self.others() if report.live}
         if self.status.state is WindowState.BACK_OFF and len(has_it) <= 1:
             self.wake(now)
 
-    def follow_demand(self, *, is_enabled: bool) -> bool:
-        """Choose the rules for the queue; `is_enabled`: those of version 4. Return whether they changed."""
-        stays = self.local.target.is_long_running
-        counts = is_enabled and not stays
-        if (counts, stays) == (self.counted is not None, self.staying is not None):
+    def choose_source(self, rules: Rules, *, is_offered: bool) -> bool:
+        """Follow the settings and the version of the rules; return whether that is a change."""
+        target, kind = self.local.target, DemandSource
+        if target.is_long_running:
+            kind = LongRunningDemand
+        elif is_offered and target.has_count and rules.knows_demand:
+            kind = CountedQueue
+        if type(self.source) is kind:
             return False
-        self.counted = CountedQueue(self.local, self.factory) if counts else None
-        self.staying = LongRunningDemand(self.local) if stays else None
+        self.source = kind(self.local, self.factory)
         self.local.count_unjudged()
         return True
 
+    def plan(self, *, slots_to_move: int = 0, can_start: bool = True) -> Plan:
+        """Return which workers or spare machines leave the space."""
+        is_in_reserve = self.overflow is not None
+        situation = Situation(is_in_reserve=is_in_reserve, slots_to_move=slots_to_move, can_start=can_start)
+        return self.source.plan(self.status, self.replacement, situation)
+
     def has_started(self, factory: str) -> bool:
         """Return whether a factory has started or claimed machines for the newest answer of the queue."""
-        starts = self.counted.on_the_way if self.counted else self.staying
-        return factory in self.totals.claims or bool(starts and starts.has_started(factory))
+        return factory in self.totals.claims or self.source.has_started(factory)
 
     def others(self) -> list[TargetReport]:
         """Return the rows of other factories that the last update counted."""
@@ -166,8 +169,7 @@ class SpaceTarget(msgspec.Struct):
         ends = [claim.expires_at for claim in status.claims]
         ends += [kept.kept_at + RESERVATION_SECONDS_MAX for kept in status.reservations]
         ends += [at for at in (local.queue.expires_at(status), self._orders.due(status, now)) if at > now]
-        if self.counted and now < self.counted.spares.paused_until:
-            ends.append(self.counted.spares.paused_until)
+        ends.append(self.source.next_change(now))
         ends.append(self._review_overflow(settings.overflow_after_seconds, members, now))
         self._valid_until = min((members.changes_at, local.next_change(now), *ends))
         if _has_changed(window, local.window):
@@ -184,7 +186,7 @@ class SpaceTarget(msgspec.Struct):
             return math.inf
         self.overflow = self.overflow or Overflow(after_seconds)
         self.overflow.after_seconds = after_seconds
-        self.overflow.review(self.status, self.totals.reports.values(), members, now)
+        self.overflow.review(self.status, self.source, self.totals.reports.values(), members, now)
         return self.overflow.next_change(now)
 
     # --- rows of others -----------------------------------------------------------------------------------
@@ -231,16 +233,7 @@ class SpaceTarget(msgspec.Struct):
         self._merge_orders(report)
 
     def _put(self, report: TargetReport, now: float) -> None:
-        if self.counted and (before := self.totals.reports.get(report.factory)):
-            if not before.live:
-                self.counted.on_the_way.note_silence(report.factory, now)
-            self.counted.on_the_way.read_row(self.local.target, report.factory, before.row, report.row, now)
-            if self.local.target.spare_machines:
-                self.counted.spares.read_row(self.local.target, before.row, report.row)
-        elif self.counted and report.factory != self.factory:
-            self.counted.on_the_way.read_first_row(self.local.target, report.factory, report.row, now)
-        elif self.staying and (before := self.totals.reports.get(report.factory)):
-            self.staying.read_row(before, report, now)
+        self.source.read_row(self.totals.reports.get(report.factory), report, now)
         self.totals.put(report)
 
     def _merge_orders(self, report: TargetReport) -> None:
@@ -256,10 +249,7 @@ class SpaceTarget(msgspec.Struct):
         if self._new_windows:
             local.adopt(merge_windows(local.target.name, self._new_windows))
             self._new_windows = []
-        if self.counted:
-            self._read_answer(self.counted, settings, now)
-        elif self.staying:
-            self.staying.read_status(self._add_up(settings, now), self.replacement, now)
+        self.source.read_status(lambda: self._add_up(settings, now), self.replacement, now)
         status = self._count(settings, now)
         if local.forget_nowork_life(_news_at(status)):
             status = self._count(settings, now)
@@ -300,9 +290,8 @@ class SpaceTarget(msgspec.Struct):
     def _open(self, window: BackoffWindow, jobs_set_aside: int, now: float) -> None:
         is_new = window.identity != self.local.window.identity
         self.local.adopt(window)
-        if is_new and self.counted:
-            self.local.nowork_ends = []
-            self.local.jobs.set_aside.begin(jobs_set_aside, now)
+        if is_new:
+            self.source.window_opened(jobs_set_aside, now)
 
     def _another_host_tries(self, status: TargetStatus, own: TargetRow) -> bool:
         """Return whether only this host has missed counted jobs, and another one is ahead of it in line."""
@@ -326,32 +315,14 @@ class SpaceTarget(msgspec.Struct):
 
     def _count(self, settings: AgentSettings, now: float) -> TargetStatus:
         """Return the status, with this factory's own machines counted again and with what the queue says."""
-        status, queue = self._add_up(settings, now), self.local.queue
-        if self.staying:
-            return self.staying.apply(status, self.replacement, now)
-        if not queue.has_answer(status, now):
-            return queue.without_answer(status, now)
-        return (
-            self.counted.apply(status, self.replacement, now)
-            if self.counted
-            else queue.apply_version_3(status)
-        )
+        return self.source.apply(self._add_up(settings, now), self.replacement, now)
 
     def _add_up(self, settings: AgentSettings, now: float) -> TargetStatus:
+        """Read this factory's own row again, and return the sum of all rows."""
         local = self.local
         self.totals.set_window(local.window.identity)
         self._put(own_report(local, settings, now), now)
         return status_from_totals(local.target, local.window, self.totals, now, self._scale)
-
-    def _read_answer(self, counted: CountedQueue, settings: AgentSettings, now: float) -> None:
-        local, status = self.local, self._add_up(settings, now)
-        local.nowork_ends = [end for end in local.nowork_ends if end > local.window.opened_at]
-        if not local.queue.has_answer(status, now):
-            counted.on_the_way.pause(now)
-            counted.spares.note_no_answer(now)
-            local.count_unjudged()
-        elif counted.on_the_way.is_new(status.answer):
-            counted.read_answer(status, now)
 
     def _learn(self, status: TargetStatus, now: float) -> bool:
         """Learn from machines elsewhere and from the time; return whether that changes the status."""
@@ -364,7 +335,9 @@ class SpaceTarget(msgspec.Struct):
             local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)
         if status.demand.waiting and status.answer.at > local.emptied_until - local.target.work_seconds:
             local.emptied_until = 0.0  # the queue has filled again
-        is_empty = status.demand.is_empty and not (status.jobs_set_aside or status.demand.wanted)
+        is_empty = status.demand.is_empty and not (
+            status.jobs_set_aside or status.demand.wanted or status.demand.unserved
+        )
         excused = is_empty and local.excuse_noworks(status.answer.at)
         return learned or passed or excused or local.window is not window
 
@@ -413,7 +386,7 @@ def new_space_target(local: LocalTarget, factory: str, now: float) -> SpaceTarge
     """Return a target before any row has been read."""
     totals = TargetTotals(local.window.identity)
     status = status_from_totals(local.target, local.window, totals, now)
-    return SpaceTarget(local, factory, totals, status, status)
+    return SpaceTarget(local, factory, DemandSource(local, factory), totals, status, status)
 
 
 def _has_changed(before: BackoffWindow, after: BackoffWindow) -> bool:

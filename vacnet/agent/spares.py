@@ -14,14 +14,15 @@ import msgspec
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.events import StopMachine
+from vacnet.agent.long_running.own_part import choose, own_cut, rows_ahead
 from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.set_aside import has_found_work
+from vacnet.agent.queues.spare_count import surplus_slots
 from vacnet.agent.standing import ROUNDING
 from vacnet.api.rules import Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
-from vacnet.decide.host_order import Fitness
 from vacnet.decide.shares import deficit
 from vacnet.outcomes import FOUND_NO_WORK, SPARE_NOT_NEEDED
 
@@ -41,23 +42,6 @@ def idle_machines(target: ScheduledTarget) -> list[OwnMachine]:
     """Return this host's machines that wait for a job until they are stopped, the youngest first."""
     idle = (one for one in target.local.unfinished() if one.is_idle and one.running and one.leave_by is None)
     return sorted(idle, key=lambda one: -one.created_at)
-
-
-def jobs_stopped_first(target: ScheduledTarget) -> int:
-    """Return for how many jobs there are machines on the hosts that give theirs up before this one.
-
-    Hosts go in a fixed order, so that together they end no more than is surplus: those in reserve first, and
-    fit ones last.
-    """
-
-    def place(factory: str, *, is_fit: bool) -> tuple[float, bool, int]:
-        return -target.space.tier_of(factory), is_fit, tickets.lot(factory)
-
-    own = place(target.claim.factory, is_fit=target.local.fitness is Fitness.FIT)
-    others = (one for one in target.space.others() if one.live and one.row.jobs_unproven)
-    return sum(
-        one.row.jobs_unproven for one in others if place(one.factory, is_fit=not one.row.doubted) < own
-    )
 
 
 def startable(target: ScheduledTarget, space_processors: int) -> int:
@@ -163,7 +147,7 @@ class Spares(msgspec.Struct):
                 yield stop(target, machine, FOUND_NO_WORK, self.now)
         is_replacing = target.space.replacement.is_active
         if is_replacing and all(one.leave_by is None for one in idle):
-            for machine in Replacing(target, self.capacity, self.now).leavers(idle, _surplus_slots(target)):
+            for machine in self._leavers_of_rollout(target, idle):
                 yield stop(target, machine, SPARE_NOT_NEEDED, self.now)
         surplus = 0 if is_replacing else _own_surplus(target)
         target.surplus_since = min(target.surplus_since, self.now) if surplus else math.inf
@@ -171,6 +155,11 @@ class Spares(msgspec.Struct):
             target.surplus_since = math.inf
             for machine in [one for one in idle if one.leave_by is None and one.jobs][:surplus]:
                 yield stop(target, machine, SPARE_NOT_NEEDED, self.now)
+
+    def _leavers_of_rollout(self, target: ScheduledTarget, idle: list[OwnMachine]) -> list[OwnMachine]:
+        plan = target.space.plan()
+        surplus = [one for cut in plan.leave for one in choose(target, own_cut(target, cut), idle, self.now)]
+        return surplus or Replacing(target, self.capacity, self.now).vacate(plan.vacate)
 
     def _is_wanted_here(self, target: ScheduledTarget) -> bool:
         """Return False if this host should begin no job of the target, or keeps room for a larger machine."""
@@ -196,10 +185,9 @@ class Spares(msgspec.Struct):
         return self._has_passed(machine.replaced_at + handover)
 
     def _has_missed_jobs(self, target: ScheduledTarget, machine: OwnMachine) -> bool:
-        counted = target.space.counted
-        if counted is None or not machine.jobs:
+        if not machine.jobs:
             return False
-        status, since = target.space.status, max(machine.created_at, counted.spares.stuck_since)
+        status, since = target.space.status, max(machine.created_at, target.space.source.stuck_since)
         if not self._has_passed(since + self._patience(target)):
             return False
         if status.demand.is_known and has_found_work(status, status.answer.asked_at):
@@ -216,19 +204,10 @@ class Spares(msgspec.Struct):
         return self.now >= at
 
 
-def _surplus_slots(target: ScheduledTarget) -> int:
-    """Return for how many jobs the space has idle machines beyond `spare_machines`; in reserve, any.
-
-    While jobs wait, nobody knows which machines will take them.
-    """
-    definition, demand = target.definition, target.demand
-    if demand.waiting > target.space.status.jobs_set_aside:
-        return 0
-    kept = 0 if target.space.overflow else definition.spare_machines
-    return max(0, demand.spare - kept) * definition.slots_each
-
-
 def _own_surplus(target: ScheduledTarget) -> int:
-    """Return how many of those machines are this host's to stop."""
-    slots, each = _surplus_slots(target), target.definition.slots_each
-    return slots and max(0, slots // each - jobs_stopped_first(target) // each)
+    """Return how many of the idle machines beyond `spare_machines` are this host's to stop."""
+    slots = surplus_slots(target.space.status, is_in_reserve=target.space.overflow is not None)
+    if not slots:
+        return 0
+    each, ahead = target.definition.slots_each, sum(row.jobs_unproven for row in rows_ahead(target))
+    return max(0, slots // each - ahead // each)

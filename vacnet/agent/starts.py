@@ -133,14 +133,7 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         machine.is_successor = (
             self.rules.by_size and is_open and not status.demand.is_known and local.fill_vacancy(now)
         )
-        definition = local.target
-        machine.is_counted = status.demand.is_dealt and not definition.is_long_running
-        is_for_set_aside = not is_open and status.jobs_set_aside > 0
-        if definition.is_long_running or (target.space.counted and not is_for_set_aside):
-            machine.jobs = definition.jobs_per_machine(processors)
-        if definition.spare_machines and not target.space.counted:  # no rule would count it as idle
-            definition = replace(definition, spare_machines=0)
-        machine.waits = definition.spare_machines > 0
+        definition = target.space.source.prepare(machine, status)
         local.add(machine)
         order = StartMachine(
             uuid=uuid,

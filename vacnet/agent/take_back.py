@@ -17,7 +17,6 @@ from copy import copy
 from random import Random
 
 import msgspec
-from msgspec.structs import replace
 
 from vacnet.agent import spares
 from vacnet.agent.capacity import Capacity, ScheduledTarget
@@ -83,7 +82,9 @@ class TakeBack(msgspec.Struct, frozen=True):
     def _spare_machines(self, taker: ScheduledTarget) -> list[Leaver]:
         """Return this host's spare machines of other targets."""
         givers = (one for one in self.capacity.targets.values() if one.demand.spare and one is not taker)
-        return [(giver, one) for giver in givers for one in _may_be_spare(giver)[: giver.demand.spare]]
+        return [
+            (giver, one) for giver in givers for one in _may_be_spare(giver, self.now)[: giver.demand.spare]
+        ]
 
     def _for_spares(self, target: ScheduledTarget) -> int:
         """Return for how many machines of a target spare machines give way."""
@@ -151,7 +152,8 @@ class TakeBack(msgspec.Struct, frozen=True):
 
         def fitting(leavers: list[Leaver]) -> int:
             room = placement.freed(free, map(_uses, leavers))
-            return min(needed, self._machines_that_fit(target, room, [*leaving, *leavers]))
+            gone = (one for _, one in (*leaving, *leavers))
+            return min(needed, self.capacity.machines_that_fit(target, room, gone, self.now))
 
         standings = {name: copy(one) for name, one in self.standings.items()}
         chosen = self._spare_machines(target)  # those that are not needed are taken out again below
@@ -178,16 +180,6 @@ class TakeBack(msgspec.Struct, frozen=True):
                 chosen = rest
         return (count, [*chosen, *leaving]) if chosen or leaving else (0, [])
 
-    def _machines_that_fit(
-        self, target: ScheduledTarget, room: placement.Resources, gone: list[Leaver]
-    ) -> int:
-        """Return how many machines fit into the room that others leave, outside unsuitable superslots."""
-        slots = self.capacity.superslots(without={*(one.uuid for _, one in gone), *self.capacity.epilogs})
-        blocked = sum(slot.processors for slot in slots if not slot.suits(target.definition, self.now))
-        return placement.machines_that_fit(
-            target.definition, replace(room, processors=room.processors - blocked)
-        )
-
     def _gives(
         self, giver: ScheduledTarget, left: Standing, work: float, taker: ScheduledTarget, machines: int
     ) -> bool:
@@ -210,7 +202,9 @@ class TakeBack(msgspec.Struct, frozen=True):
     def _ask(self, target: ScheduledTarget, leavers: list[Leaver]) -> Iterator[AskToLeave | StopMachine]:
         last = self.now
         for other, machine in leavers:
-            leave_by = min(machine.deadline_at, self.now + other.definition.yield_seconds)
+            by_signal = machine.is_serving
+            deadline_at = max(self.now, machine.deadline_at)  # a worker may outlive its built-in age
+            leave_by = min(deadline_at, self.now + other.definition.yield_seconds)
             last = max(last, leave_by)
             if machine.is_leaving:
                 continue
@@ -221,17 +215,17 @@ class TakeBack(msgspec.Struct, frozen=True):
             other.local.ask_to_leave(machine, leave_by)
             other.space.mark_changed()
             self.standings[other.name].has -= machine.processors * self.capacity.host.settings.weight
-            yield AskToLeave(machine.uuid, leave_by, target.name)
+            yield AskToLeave(machine.uuid, leave_by, target.name, by_signal=by_signal)
         target.awaited.begin(self.now, last + placement.MARGIN_SECONDS)
 
 
-def _may_be_spare(target: ScheduledTarget) -> list[OwnMachine]:
-    return spares.idle_machines(target) or [one for one in target.local.unfinished() if one.is_serving]
+def _may_be_spare(target: ScheduledTarget, now: float) -> list[OwnMachine]:
+    return spares.idle_machines(target) or target.rollout.replaceable_workers(target.local, now)
 
 
 def _is_willing(target: ScheduledTarget, machine: OwnMachine) -> bool:
     is_working = machine.running and machine.leave_by is None and not machine.is_idle
-    return is_working and (target.definition.yield_seconds > 0 or machine.definition.is_long_running)
+    return is_working and (target.definition.yield_seconds > 0 or machine.is_serving)
 
 
 def _uses(leaver: Leaver) -> Allocation:

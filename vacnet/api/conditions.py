@@ -292,8 +292,8 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     Topic.ROLLOUT: ConditionKind(
         Status.WARNING,
         (
-            "a target's rollout has stopped, because the new machines fail, the image cannot be fetched for "
-            "a restart, or the target's files cannot be read or keep changing"
+            "a target's rollout has stopped, because the new machines fail or have no room, the image "
+            "cannot be fetched for a restart, or the target's files cannot be read or keep changing"
         ),
     ),
     Topic.WAITING: ConditionKind(

@@ -59,11 +59,15 @@ class RolloutState(msgspec.Struct, frozen=True, kw_only=True):
     """New machines that have not yet shown that they work."""
     is_stopped: bool
     """Whether the rollout has stopped because new machines fail."""
+    lacks_room: bool = False
+    """Whether the rollout waits because no host can make room for a new machine."""
 
     def __str__(self) -> str:
         outdated = plural(self.outdated, "outdated machine")
         if self.is_stopped:
             return f"{outdated} left; the rollout has stopped because new machines fail"
+        if self.lacks_room:
+            return f"{outdated} left; the rollout waits because there is no room for a new machine"
         new = f"; watching {plural(self.on_trial, 'new machine')} for crashes" if self.on_trial else ""
         return f"{outdated} to replace{new}"
 

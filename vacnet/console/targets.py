@@ -194,6 +194,8 @@ def now_cell(target: TargetState) -> Cell:
     """Return how a target is doing, in a few words."""
     if target.rollout and target.rollout.is_stopped and target.rollout.outdated:
         return Cell((Span("new machines fail", Tone.BAD), Span(f", {target.rollout.outdated} outdated")))
+    if target.rollout and target.rollout.lacks_room:
+        return Cell((Span("no room to deploy", Tone.BAD), Span(f", {target.rollout.outdated} outdated")))
     if (why := hindrance(target)) == UNTAKEN:
         return cell(why, Tone.BAD)
     if why:

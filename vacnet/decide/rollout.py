@@ -1,8 +1,6 @@
-"""How fast a target's outdated machines are replaced across the space, and when that stops.
+"""How far the space is with replacing a target's outdated machines, and whether that has stopped.
 
-Only long-running workers and spare machines are replaced. All factories add up the same rows, so they agree
-without a leader. Successors are started on top of the machines that the target needs. Once they have passed
-their trial, the target has too many, and outdated ones leave. Without room, a few of those leave first.
+Only long-running workers and spare machines are replaced. `agent/long_running/plan.py` sets the pace.
 """
 
 from __future__ import annotations
@@ -13,10 +11,8 @@ import msgspec
 
 from vacnet.gossip.rows import Rollout
 
-BATCH_PART = 1 / 5
-"""At most this part of the slots is being replaced at a time."""
-FIRST_PART, LASTING_SECONDS = 1 / 4, 120.0
-"""Only this part is replaced until a successor is so old. Many workers give up after a minute of retries."""
+LASTING_SECONDS = 120.0
+"""A worker of this age is sound. Many give up after a minute of retries."""
 PASSES_PER_FAILURE = 4
 """Replacing goes on while so many successors work for each that failed: any worker may crash now and then."""
 
@@ -25,6 +21,9 @@ class Replacement(msgspec.Struct, frozen=True):
     """The sums of `Rollout` over all live factories."""
 
     outdated: int = 0
+    outdated_serving: int = 0
+    on_trial: int = 0
+    at_start: int = 0
     passed: int = 0
     failed: int = 0
     slots_outdated: int = 0
@@ -36,6 +35,9 @@ class Replacement(msgspec.Struct, frozen=True):
     def plus(self, rows: Collection[Rollout]) -> Replacement:
         return Replacement(
             outdated=self.outdated + sum([row.outdated for row in rows]),
+            outdated_serving=self.outdated_serving + sum(map(_outdated_serving, rows)),
+            on_trial=self.on_trial + sum([row.on_trial for row in rows]),
+            at_start=self.at_start + sum([row.at_start for row in rows]),
             passed=self.passed + sum([row.passed for row in rows]),
             failed=self.failed + sum([row.failed for row in rows]),
             slots_outdated=self.slots_outdated + sum([row.slots_outdated for row in rows]),
@@ -53,31 +55,11 @@ class Replacement(msgspec.Struct, frozen=True):
     def is_stopped(self) -> bool:
         return PASSES_PER_FAILURE * self.failed > self.passed
 
-    def batch(self, slots: int, each: int) -> int:
-        """Return how many of the target's slots may be replaced at a time; a machine has `each`.
 
-        One machine goes first. Then the batch is as large as the successors that work.
-        """
-        total = (slots - self.slots_on_trial + self.slots_vacated) // each
-        machines = max(1, min(self.passed, int(BATCH_PART * total)))
-        if not self.has_lasted:
-            machines = min(machines, max(1, int(FIRST_PART * total)) - self.passed)
-        return 0 if self.is_stopped or machines <= 0 else max(each * machines, self.slots_largest)
-
-    def slots_missing(self, slots: int, needed: int, each: int) -> int:
-        """Return for how many slots successors should start, if the target has `slots` and needs `needed`."""
-        if not self.is_active or self.is_stopped:
-            return 0
-        kept = min(needed, slots - self.slots_on_trial + self.slots_vacated)
-        on_top = min(self.slots_outdated, self.batch(slots, each) - self.slots_vacated)
-        return max(0, kept + max(0, on_top) - slots)
-
-    def slots_to_vacate(self, slots: int, each: int) -> int:
-        """Return how many more slots may be given up before their successors have started."""
-        free = self.batch(slots, each) - self.slots_vacated
-        return max(0, min(free, self.slots_outdated) - self.slots_on_trial)
+def _outdated_serving(row: Rollout) -> int:
+    return row.outdated_serving or min(row.outdated, row.slots_outdated)  # releases before 0.34 do not say
 
 
 def is_under_way(row: Rollout) -> bool:
     """Return whether a factory's row adds anything to the sums."""
-    return bool(row.outdated or row.on_trial or row.passed or row.failed or row.slots_vacated)
+    return bool(row.outdated or row.on_trial or row.passed or row.failed or row.slots_vacated or row.at_start)

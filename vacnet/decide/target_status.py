@@ -24,7 +24,15 @@ from vacnet.config.model import Target
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState, gain_of, state_of, tickets_available
 from vacnet.decide.demand import Demand
 from vacnet.decide.rollout import is_under_way
-from vacnet.gossip.rows import NO_CLAIM, NO_ROLLOUT, NOT_COUNTED, RESERVATION, BackoffWindow, TargetRow
+from vacnet.gossip.rows import (
+    NO_CLAIM,
+    NO_ROLLOUT,
+    NOT_COUNTED,
+    RESERVATION,
+    BackoffWindow,
+    TargetRow,
+    Workers,
+)
 
 TICKET_KEEP_SECONDS = 600.0
 """A factory loses its tickets after it has been silent for this long."""
@@ -72,6 +80,8 @@ class Sums(NamedTuple):
     launched: int = 0
     jobs_unproven: int = 0
     jobs_doubted: int = 0
+    workers: int = 0
+    worker_processors: int = 0
 
 
 class QueueAnswer(NamedTuple):
@@ -203,6 +213,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     unproven = successors = proven = running = starting = processors = awaited = starts = jobs = doubted = 0
     work = leaving = possible = 0.0
     counted: list[TargetReport] = []
+    workers = [workers_of(report.row) for report in reports if report.row.jobs_unproven and report.live]
     for report in reports:
         row = report.row
         running += row.machines_running
@@ -241,7 +252,19 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         launched=starts,
         jobs_unproven=jobs,
         jobs_doubted=doubted,
+        workers=sum([one.count for one in workers]),
+        worker_processors=sum([one.processors for one in workers]),
     )
+
+
+def workers_of(row: TargetRow) -> Workers:
+    """Return a row's workers. For spare machines, and for releases before 0.34, that is an estimate."""
+    if row.workers:
+        return row.workers
+    machines = max(1, row.machines_running + row.machines_starting)
+    size = max(1, (row.processors_running + row.processors_starting) // machines)
+    count = min(row.jobs_unproven, max(1, machines - row.processors_leaving // size))
+    return Workers(count, count * size)
 
 
 def _maxima(reports: Collection[TargetReport]) -> Maxima:
@@ -352,6 +375,9 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Counted jobs whose machines have no verdict yet, and the slots of long-running workers."""
     jobs_doubted: int = 0
     """Those of them whose machines are on hosts that are not fit."""
+    workers: int = 0
+    worker_processors: int = 0
+    """Long-running workers on live hosts that were not asked to leave, and their processors."""
     jobs_set_aside: int = 0
     """The part of the count that machines could not take."""
     demand: Demand = Demand()

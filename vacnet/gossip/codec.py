@@ -23,6 +23,7 @@ from vacnet.gossip.messages import (
     WireTarget,
     WireUse,
     WireWindow,
+    WireWorkers,
 )
 from vacnet.gossip.rows import (
     CAN_START_MAX,
@@ -40,6 +41,7 @@ from vacnet.gossip.rows import (
     RowCondition,
     SharedSettings,
     TargetRow,
+    Workers,
 )
 
 MIB = 1 << 20
@@ -152,7 +154,12 @@ def _rollout_to_wire(rollout: Rollout) -> WireRollout | None:
     slots = (rollout.slots_outdated, rollout.slots_on_trial, rollout.slots_vacated, rollout.slots_largest)
     counts = (clamp(count, constants.CODE_MAX) for count in (*machines, *slots))
     marks = (rollout.has_lasted, rollout.can_vacate, rollout.stopped, rollout.has_run)
-    return convert((clamp(rollout.restarts), *counts, *marks), WireRollout)
+    for_floor = (clamp(count, constants.CODE_MAX) for count in (rollout.outdated_serving, rollout.at_start))
+    return convert((clamp(rollout.restarts), *counts, *marks, *for_floor), WireRollout)
+
+
+def _workers_to_wire(workers: Workers) -> WireWorkers:
+    return WireWorkers(clamp(workers.count, constants.CODE_MAX), clamp(workers.processors))
 
 
 def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
@@ -216,6 +223,7 @@ def _add_queue_to_wire(wire: WireTarget, row: TargetRow, now: float) -> WireTarg
         unneeded=clamp(row.unneeded, constants.U7_MAX),
         marks=ASKS_LAST * row.asks_last + DOUBTED * row.doubted + MOVED * row.has_moved,
         running=None if row.running == NOT_COUNTED else clamp(row.running, RUNNING_MAX),
+        workers=None if row.workers is None else _workers_to_wire(row.workers),
     )
 
 
@@ -281,6 +289,7 @@ def _add_queue_to_row(row: TargetRow, wire: WireTarget, now: float) -> TargetRow
         doubted=bool(wire.marks & DOUBTED),
         has_moved=bool(wire.marks & MOVED),
         running=NOT_COUNTED if wire.running is None else wire.running,
+        workers=None if wire.workers is None else Workers(**asdict(wire.workers)),
     )
 
 

@@ -130,6 +130,15 @@ class WireRollout(Struct, array_like=True, frozen=True, gc=False):
     can_vacate: bool
     stopped: bool
     has_run: bool
+    outdated_serving: U16 = 0
+    at_start: U16 = 0
+
+
+class WireWorkers(Struct, array_like=True, frozen=True, gc=False):
+    """`Workers` on the wire."""
+
+    count: U16
+    processors: U32
 
 
 class WireTarget(Struct, array_like=True, frozen=True, gc=False):
@@ -185,6 +194,7 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     use: WireUse | None = None
     running: U16 | None = None
     rollout: WireRollout | None = None
+    workers: WireWorkers | None = None
 
 
 class WireCondition(Struct, array_like=True, frozen=True):
@@ -427,18 +437,17 @@ _decoders = {kind: msgspec.msgpack.Decoder(shape) for kind, shape in SHAPES.item
 
 
 def encode(value: object) -> bytes:
-    """Encode a message or a part of one. A row's last three fields are sent only where they are used."""
+    """Encode a message or a part of one. A row's last four fields are sent only where they are used."""
     return _encode(_shortened(value))
 
 
 def _shortened(value: object) -> object:
     match value:
-        case WireTarget(use=None, running=None, rollout=None):
-            return msgspec.structs.astuple(value)[:-3]
-        case WireTarget(running=None, rollout=None):
-            return msgspec.structs.astuple(value)[:-2]
-        case WireTarget(rollout=None):
-            return msgspec.structs.astuple(value)[:-1]
+        case WireTarget():
+            fields = msgspec.structs.astuple(value)
+            while fields[-1] is None:
+                fields = fields[:-1]
+            return fields
         case Announce() | Origin() if value.rows:
             return msgspec.structs.replace(value, rows=[*map(_shortened, value.rows)])
         case Rows():

@@ -240,7 +240,7 @@ def _fitted(origin: Origin) -> Origin:
     origin = msgspec.structs.replace(origin, ip="", port=0)
     if len(encode(origin)) <= PAGE_BYTES:
         return origin
-    row = msgspec.structs.replace(origin.rows[0], use=None, running=None, rollout=None)
+    row = msgspec.structs.replace(origin.rows[0], use=None, running=None, rollout=None, workers=None)
     return msgspec.structs.replace(origin, rows=[row])
 
 

@@ -278,14 +278,25 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     has_lasted: bool = False
     """Whether a successor that passed here was started some minutes ago."""
     can_vacate: bool = False
-    """Whether nothing but a lack of room keeps a successor from starting here."""
+    """Whether a successor could start here if outdated machines left first."""
     stopped: bool = False
     """Whether successors have failed here, and so many in the space that nothing more is replaced."""
     has_run: bool = False
     """Whether a machine has worked here since the target last changed what it runs."""
+    outdated_serving: int = 0
+    """The outdated machines that were not asked to leave."""
+    at_start: int = 0
+    """The machines that were here when the rollout began, less those that left for other reasons."""
 
 
 NO_ROLLOUT = Rollout()
+
+
+class Workers(msgspec.Struct, frozen=True, gc=False):
+    """A host's long-running workers that were not asked to leave."""
+
+    count: int
+    processors: int
 
 
 class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -377,6 +388,8 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     use: PastUse | None = None
     """None while shares have no memory."""
     rollout: Rollout = NO_ROLLOUT
+    workers: Workers | None = None
+    """None if there are none, or the factory's release does not say."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):

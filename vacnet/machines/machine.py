@@ -194,7 +194,8 @@ class Machine(msgspec.Struct, kw_only=True):
     @property
     def leave_reason(self) -> str:
         """Why a long-running worker was asked to leave; empty if it was not, or is no such worker."""
-        return self.spec.leave.why if self.spec.leave and self.spec.target.is_long_running else ""
+        leave = self.spec.leave
+        return leave.why if leave and (leave.by_signal or self.spec.target.is_long_running) else ""
 
     @property
     def lived_seconds(self) -> float:

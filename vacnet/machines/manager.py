@@ -226,7 +226,7 @@ class MachineManager:
         """Bring a machine's `shutdowntime` forward for good, if it still exists. Its deadline stays."""
         worker = self._workers.by_uuid(effect.uuid)
         if worker is not None:
-            worker.ask_to_leave(effect.leave_by, effect.waiting_target, effect.reason)
+            worker.ask_to_leave(effect)
 
     def end_all(self, reason: str) -> None:
         """Stop all machines, including those found later. An empty reason revokes this."""

@@ -41,6 +41,8 @@ class LeaveRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The same in Unix seconds."""
     waiting_target: str
     reason: str = ""
+    by_signal: bool = False
+    """Whether it counts as a long-running worker, even if it was not started as one."""
 
     @property
     def why(self) -> str:

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from vacnet.agent.events import MachineStarted, Notify
+from vacnet.agent.events import AskToLeave, MachineStarted, Notify
 from vacnet.machines.directory import JOB_STARTED, SHUTDOWN_MESSAGE, is_silent, modified_ns, shows_proof
 from vacnet.machines.driver import Driver, NoProgramError, UnavailableError
 from vacnet.machines.lifecycle import GRACE_SECONDS, Event, State, Step, Transition, fault_point, transition
@@ -254,23 +254,29 @@ class MachineWorker:
             self._firm_reason = self._firm_reason or reason
         self.post(MachineEvent(kind=Event.STOP, reason=reason))
 
-    def ask_to_leave(self, by_at: float, waiting_target: str, reason: str) -> None:
+    def ask_to_leave(self, request: AskToLeave) -> None:
         """Bring the machine's `shutdowntime` forward, unless it is ending or was asked to leave sooner."""
         machine, before = self.machine, self._announced_leave
         is_ending = machine.state is State.STOPPING and machine.stop_reason not in IDLE_REASONS
-        if is_ending or machine.state is State.ENDED or (before and before.by_at <= by_at):
+        if is_ending or machine.state is State.ENDED or (before and before.by_at <= request.leave_by):
             return
-        by_wall = int(self._context.now().wall_at(by_at))
-        leave = LeaveRequest(by_at=by_at, by_wall=by_wall, waiting_target=waiting_target, reason=reason)
+        by_wall = int(self._context.now().wall_at(request.leave_by))
+        leave = LeaveRequest(
+            by_at=request.leave_by,
+            by_wall=by_wall,
+            waiting_target=request.waiting_target,
+            reason=request.reason,
+            by_signal=request.by_signal,
+        )
         self._announced_leave = leave
         self.post(MachineEvent(kind=Event.LOWERED, deadline_at=self._announced_deadline, leave=leave))
-        if machine.spec.target.is_long_running:
+        if leave.by_signal or machine.spec.target.is_long_running:
             self.post(MachineEvent(kind=Event.LEAVE))
         self._context.log_event(
             "machine.asked-to-leave",
             machine,
             until=format_time(by_wall),
-            waiting_target=waiting_target,
+            waiting_target=request.waiting_target,
             reason=leave.why,
         )
 

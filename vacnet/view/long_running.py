@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
-from vacnet.agent.long_running.demand import counts_all_running
+from vacnet.agent.long_running.demand import LongRunningDemand, counts_all_running
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.conditions import (
     FAILING_STREAK,
@@ -28,12 +28,18 @@ OTHER_SIGNAL = (
 NO_SIGNAL = "if they never exit when idle, set idle_seconds; if their jobs are long, raise yield_seconds"
 
 
+def long_running_of(target: ScheduledTarget) -> LongRunningDemand | None:
+    source = target.space.source
+    return source if isinstance(source, LongRunningDemand) else None
+
+
 def queues_that_stand_still(agent: Agent, now: float) -> Iterator[TargetProblem]:
     """Yield a warning for each target whose new workers take none of the jobs that wait."""
     for name, target in agent.scheduler.targets.items():
-        if not (target.space.staying and target.demand.waiting):
+        source = long_running_of(target)
+        if not (source and target.demand.waiting):
             continue
-        need, local = target.space.staying.need, target.local
+        need, local = source.need, target.local
         is_stuck = need.set_aside or (need.failed_tries and now >= need.moved_at + UNTAKEN_SECONDS)
         if local.back_off.count >= FAILING_STREAK and means(local.back_off_code, Kind.OK):
             yield TargetProblem(

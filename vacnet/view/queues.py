@@ -13,6 +13,7 @@ from vacnet.decide.rule_version import Rules
 from vacnet.decide.target_status import NEVER, TargetReport, TargetStatus
 from vacnet.decide.tickets import claimed_machines
 from vacnet.gossip.rows import Asking
+from vacnet.view.long_running import long_running_of
 
 
 def queue_of(target: ScheduledTarget, rules: Rules, now: float) -> QueueFacts | None:
@@ -20,7 +21,7 @@ def queue_of(target: ScheduledTarget, rules: Rules, now: float) -> QueueFacts | 
     status, reports = target.status, target.space.totals.reports.values()
     if not (target.offered and target.definition.has_count):
         return None
-    at, staying, definition = status.answer.at, target.space.staying, target.definition
+    at, workers, definition = status.answer.at, long_running_of(target), target.definition
     unserved = 0 if status.demand.is_for_spares else status.demand.unserved
     failing = (one.factory for one in reports if one.live and one.row.asking is Asking.FAILED)
     return QueueFacts(
@@ -32,17 +33,17 @@ def queue_of(target: ScheduledTarget, rules: Rules, now: float) -> QueueFacts | 
         claimed=claimed_machines(status.target, status.claims),
         fails_on=tuple(sorted(failing)),
         is_held=target.local.queue.is_held,
-        set_aside=min(staying.need.set_aside if staying else status.jobs_set_aside, status.demand.waiting),
+        set_aside=min(workers.need.set_aside if workers else status.jobs_set_aside, status.demand.waiting),
         unserved=unserved if status.demand.is_dealt else None,
         spare=status.demand.spare,
         spare_machines=target.definition.spare_machines,
         is_at_share=target.is_at_share and status.demand.spare_wanted > 0,
         is_command=bool(target.definition.work_command),
         running=status.answer.running
-        if staying and status.demand.has_count and counts_all_running(status)
+        if workers and status.demand.has_count and counts_all_running(status)
         else None,
-        slots=status.jobs_unproven if staying else None,
-        idle_seconds=max(definition.idle_seconds, round(staying.keep.seconds(definition))) if staying else 0,
+        slots=status.jobs_unproven if workers else None,
+        idle_seconds=max(definition.idle_seconds, round(workers.keep.seconds(definition))) if workers else 0,
         names=definition.queue.name if definition.queue else (),
     )
 

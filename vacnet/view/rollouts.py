@@ -34,7 +34,9 @@ def rollout_of(target: ScheduledTarget, now: float) -> RolloutState | None:
     is_stopped = any(row.stopped for row in rows)
     if not (outdated or on_trial or is_stopped):
         return None
-    return RolloutState(outdated=outdated, on_trial=on_trial, is_stopped=is_stopped)
+    return RolloutState(
+        outdated=outdated, on_trial=on_trial, is_stopped=is_stopped, lacks_room=target.rollout.lacks_room(now)
+    )
 
 
 def is_too_old(member: Member) -> bool:

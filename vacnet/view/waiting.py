@@ -98,7 +98,7 @@ def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
     """Return whether jobs wait that this host has room for, or that are too large for every host."""
     if not target.demand.waiting or target.reason is None or _is_untaken(agent, target):
         return False
-    if target.space.staying and not target.demand.wanted:  # `staying.py` reports those
+    if target.definition.is_long_running and not target.demand.unserved:  # `long_running.py` reports those
         return False
     if target.reason.rule in NEVER_FITS:
         others = (one for one in agent.gossip.table.counted(now) if not one.itself)

@@ -88,7 +88,10 @@ const counts = ["outdated", "on_trial", "passed", "failed", "slots_outdated", "s
 const rollout = shape([
   ["restarts", u32], ...counts.map((name) => [name, whole(0, 65535)]),
   ["has_lasted", flag], ["can_vacate", flag], ["stopped", flag], ["has_run", flag],
+  ["outdated_serving", whole(0, 65535), 0], ["at_start", whole(0, 65535), 0],
 ]);
+
+const workers = shape([["count", whole(0, 65535)], ["processors", u32]]);
 
 const hold = shape([
   ["number", u32], ["author", shown(0, 253)], ["age", u32], ["held", flag], ["reason", shown(0, 64)],
@@ -110,6 +113,7 @@ const targetRow = shape([
   ["asking_time", whole(0, 127), 0], ["jobs_served", u32, 0],
   ["jobs_unproven", whole(0, 65535), 0], ["jobs_set_aside", u32, 0], ["unneeded", whole(0, 127), 0], ["marks", whole(0, 127), 0],
   ["use", orNil(use), null], ["running", orNil(whole(0, 65535)), null], ["rollout", orNil(rollout), null],
+  ["workers", orNil(workers), null],
 ]);
 
 const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);

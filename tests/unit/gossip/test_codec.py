@@ -25,6 +25,7 @@ from vacnet.gossip.rows import (
     RowCondition,
     SharedSettings,
     TargetRow,
+    Workers,
 )
 from vacnet.gossip.security import Reject, Rejected
 from vacnet.gossip.table import Table, TargetRows
@@ -70,8 +71,11 @@ ROWS = st.builds(
         st.integers(1, 10**7),
         st.booleans(),
     ),
+    workers=st.none() | st.builds(Workers, st.integers(1, 65535), st.integers(1, 1 << 31)),
     rollout=st.builds(
         Rollout,
+        outdated_serving=st.integers(0, 65535),
+        at_start=st.integers(0, 65535),
         restarts=COUNTS,
         outdated=st.integers(0, 65535),
         failed=st.integers(0, 9),
@@ -143,6 +147,7 @@ LONGEST = TargetRow(
     hold=Hold((1 << 32) - 1, "a" * 253, 0.0, held=True, reason="r" * 64),
     use=PastUse(1e12, -1e12, 0.0, 4e8, has_factor=True), running=1 << 31, has_moved=True,
     rollout=Rollout(restarts=1 << 40, outdated=1 << 20, slots_outdated=1 << 20, has_run=True),
+    workers=Workers(1 << 20, 1 << 40),
 )  # fmt: skip
 
 
@@ -333,11 +338,11 @@ def test_the_longest_rows_of_the_longest_names_fit_into_datagrams():
 
 def test_a_row_without_use_is_sent_without_its_field():
     wire = codec.target_to_wire(
-        structs.replace(LONGEST, use=None, running=NOT_COUNTED, rollout=Rollout()), 1, NOW
+        structs.replace(LONGEST, use=None, running=NOT_COUNTED, rollout=Rollout(), workers=None), 1, NOW
     )
     message = messages.Announce(0, 1, 1, urgent=False, factory=None, rows=[wire])
     (sent,) = msgspec.msgpack.decode(messages.encode(message))[5]
-    assert len(sent) == len(wire.__struct_fields__) - 3
+    assert len(sent) == len(wire.__struct_fields__) - 4
     assert messages.decode(messages.Type.ANN, messages.encode(message)) == message
 
 

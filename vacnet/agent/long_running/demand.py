@@ -3,31 +3,42 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Collection
+from typing import ClassVar
 
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.demand_source import DemandSource, Situation
+from vacnet.agent.events import QueueAnswered
+from vacnet.agent.long_running import exits
+from vacnet.agent.long_running.census import census_of_space
 from vacnet.agent.long_running.load import Keep, Need, Reading
+from vacnet.agent.long_running.plan import Limits, Plan, Wanted, plan
+from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.asking import GAP_SECONDS_MIN
+from vacnet.config.model import Target
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.host_failures import LocalBackOff
 from vacnet.decide.rollout import Replacement
+from vacnet.decide.rule_version import Rules
 from vacnet.decide.target_status import QueueAnswer, TargetReport, TargetStatus
-from vacnet.gossip.rows import NOT_COUNTED, RUNNING_MAX
-from vacnet.outcomes import Kind, means
+from vacnet.gossip.rows import NOT_COUNTED, RUNNING_MAX, TargetRow
+from vacnet.outcomes import Blame, Outcome
 
 SAME_SECONDS = 0.5
 """Equal answers that are closer together are taken for one: times in rows are not exact."""
 HURRY_PART = 0.2
 """While workers are being added, the queue is asked after this part of `work_seconds`."""
+ADOPTED = b"adopted"
+"""The revision of a worker that was not started as a long-running one, so that it gets replaced."""
 
 
-class LongRunningDemand(msgspec.Struct):
+class LongRunningDemand(DemandSource):
     """One target with `idle_seconds`. Every factory follows all answers, and so comes to the same numbers."""
 
-    local: LocalTarget
+    can_move: ClassVar[bool] = True
     need: Need = msgspec.field(default_factory=Need)
     keep: Keep = msgspec.field(default_factory=Keep)
     _answer: QueueAnswer | None = None
@@ -37,18 +48,77 @@ class LongRunningDemand(msgspec.Struct):
     _started_at: dict[str, float] = msgspec.field(default_factory=dict)
     """By factory, for workers that were started since that answer."""
 
-    def read_row(self, before: TargetReport, after: TargetReport, now: float) -> None:
+    def read_row(self, before: TargetReport | None, after: TargetReport, now: float) -> None:
+        if before is None:
+            return
         more = after.row.jobs_unproven - before.row.jobs_unproven
         if more and before.live:
             self.need.slots_changed(more, now)
         if more > 0:
             self._started_at[after.factory] = now
 
+    def can_ask(self, _rules: Rules) -> bool:
+        return True  # no older factory has such a target
+
     def has_started(self, factory: str) -> bool:
         return factory in self._started_at
 
-    def read_status(self, status: TargetStatus, replacement: Replacement, now: float) -> None:
+    def record_answer(self, answer: QueueAnswered, now: float) -> None:
+        super().record_answer(answer, now)
+        if answer.waiting is not None:
+            self.local.queue.record_load(answer.running, has_moved=answer.has_moved)
+
+    def woken(self) -> None:
+        self.need.try_again()
+
+    def edited(self) -> None:
+        self.need.try_again()
+
+    @property
+    def needs_every_answer(self) -> bool:
+        return self.keep.slots > 0  # each may be a step down
+
+    def prepare(self, machine: OwnMachine, status: TargetStatus) -> Target:
+        count_as_worker(machine)
+        return super().prepare(machine, status)
+
+    def judge_end(
+        self, machine: OwnMachine, outcome: Outcome, others: Callable[[], list[TargetReport]], now: float
+    ) -> Outcome:
+        """Count the crash of a worker that has run jobs like a failed job, which pauses nothing."""
+        has_crashed = machine.is_serving and outcome.transient
+        if not (has_crashed and exits.has_worked(machine, self.local, others(), self.need.taken_at, now)):
+            return outcome
+        self.local.prove(machine, now)
+        return replace(outcome, blame=Blame.TARGET)
+
+    def slots_starting(self, status: TargetStatus, rows: Collection[TargetRow]) -> int:
+        if status.demand.kind is not DemandKind.LONG_RUNNING or counts_all_running(status):
+            return 0
+        young = sum(row.machines_starting + row.machines_running - row.proven_running for row in rows)
+        return young * status.target.slots_each
+
+    def _adopt_earlier_machines(self) -> None:
+        """Deal with machines from before the target had long-running workers, or a queue.
+
+        Those that run the same command would never end by themselves.
+        """
+        local, target = self.local, self.local.target
+        local.jobs.unjudged.clear()
+        for machine in local.unfinished():
+            was = machine.definition
+            if was.is_long_running or machine.waits:
+                continue
+            if was.runs_as_is and target.runs_as_is and was.command == target.command:
+                local.give_up(machine)
+                machine.definition = replace(was, idle_seconds=target.idle_seconds, revision=ADOPTED)
+                count_as_worker(machine)
+                local.jobs.served += machine.jobs
+
+    def read_status(self, add_up: Callable[[], TargetStatus], replacement: Replacement, now: float) -> None:
         """Follow the workers of the space, and the queue's answer if it is new."""
+        self._adopt_earlier_machines()
+        status = add_up()
         local, slots = self.local, status.jobs_unproven
         is_new = (slots > self._slots and not replacement.is_active) or self._answer is None
         if is_new and slots > self._spare_slots:  # whoever started them had a reason
@@ -63,10 +133,6 @@ class LongRunningDemand(msgspec.Struct):
     @property
     def _spare_slots(self) -> int:
         return self.local.target.spare_machines * self.local.target.slots_each
-
-    @property
-    def _slots_kept(self) -> int:
-        return max(self.need.slots, self.keep.slots, self._spare_slots)
 
     def _is_new(self, answer: QueueAnswer) -> bool:
         last = self._answer
@@ -86,42 +152,35 @@ class LongRunningDemand(msgspec.Struct):
         since = -math.inf if reading.runs_no_job else now - 2 * target.fizzle_seconds
         if need.failed_tries > failed_tries and any(one.created_at > since for one in local.unfinished()):
             local.self_check.doubt(now)
-        if self._has_ended_well():
+        if exits.has_ended_well(local, need.taken_at):
             local.back_off = LocalBackOff()
         if not need.is_settled:
             local.queue.hurry(max(GAP_SECONDS_MIN, HURRY_PART * target.work_seconds), now)
 
-    def _has_ended_well(self) -> bool:
-        """Return whether the last worker here exited without an error, and may have taken jobs before.
-
-        One that was too young for a proof has paused the target here, but it may just exit after some jobs.
-        """
-        local = self.local
-        if local.message_at is None or not means(local.message_code, Kind.OK):
-            return False
-        return self.need.taken_at >= local.message_at - local.target.fizzle_seconds
-
-    def surplus(self, status: TargetStatus, *, keeps_spares: bool) -> int:
-        """Return how many slots the space has too many; none while the queue cannot be asked."""
-        if self._answer is None:
-            return 0
-        kept = self._slots_kept if keeps_spares else max(self.need.slots, self.keep.slots)
-        return max(0, status.jobs_unproven - kept)
+    def plan(self, status: TargetStatus, replacement: Replacement, situation: Situation) -> Plan:
+        target = self.local.target
+        most = max(self.need.slots, self.keep.slots, 0 if situation.is_in_reserve else self._spare_slots)
+        if situation.slots_to_move:
+            most = min(most, status.jobs_unproven - situation.slots_to_move)
+        wanted = Wanted(self.need.slots, most) if self._answer else None
+        limits = Limits(
+            target.slots_each, target.max_machines_running, target.max_processors_running, situation.can_start
+        )
+        return plan(census_of_space(status, replacement), wanted, limits, replacement)
 
     def apply(self, status: TargetStatus, replacement: Replacement, now: float) -> TargetStatus:
-        """Return the status with the missing workers. Without an answer, one keeps the jobs going."""
+        """Return the status with the missing workers."""
         if self._answer is None and now < self.local.queue.expires_at(status):
             return self.local.queue.without_answer(status, now)
         slots, each = status.jobs_unproven, status.target.slots_each
-        missing = max(0, (self.need.slots if self._answer else 1) - slots)
-        if self._answer:
-            missing = max(missing, replacement.slots_missing(slots, self._slots_kept, each))
+        planned = self.plan(status, replacement, Situation())
+        missing = planned.slots_missing
         may_add_spares = not missing and not status.needs_probe
         demand = Demand(
             DemandKind.LONG_RUNNING if self._answer else DemandKind.UNANSWERED,
             waiting=self._answer.waiting if self._answer else 0,
             unserved=missing,
-            wanted=math.ceil(missing / each),
+            wanted=planned.start,
             spare=max(0, slots - max(self.need.slots, self.keep.slots)) // each if self._answer else 0,
             spare_wanted=max(0, self._spare_slots - slots) // each if self._answer and may_add_spares else 0,
         )
@@ -132,6 +191,12 @@ class LongRunningDemand(msgspec.Struct):
         return replace(status, demand=demand, state=WindowState.EMPTY, available=0)
 
 
+def count_as_worker(machine: OwnMachine) -> None:
+    """Give a machine the slots that it was started with, whatever its target says today."""
+    machine.waits = False
+    machine.jobs = machine.definition.jobs_per_machine(machine.processors) if machine.is_serving else 0
+
+
 def counts_all_running(status: TargetStatus) -> bool:
     return NOT_COUNTED < status.answer.running < RUNNING_MAX and not status.target.hides_running_jobs
 
@@ -139,7 +204,7 @@ def counts_all_running(status: TargetStatus) -> bool:
 def _reading_of(status: TargetStatus) -> Reading:
     target, answer, slots = status.target, status.answer, status.jobs_unproven
     machines, each = status.machines_running + status.machines_starting, target.slots_each
-    leaving = max(0, machines - math.ceil(slots / each))  # each has at least one job, or it would have gone
+    leaving = max(0, machines - status.workers)  # each has at least one job, or it would have gone
     return Reading(
         answer,
         slots,

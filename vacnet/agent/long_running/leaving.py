@@ -1,4 +1,4 @@
-"""Asks long-running workers to leave: those that are surplus, outdated, old, or not wanted on this host.
+"""Asks this host's workers to leave: those that the plan covers, old ones, and those not wanted here.
 
 Nobody needs to know which of them is busy, because a busy one finishes its job first. `take_back.py` asks
 workers to leave for other targets.
@@ -7,20 +7,24 @@ workers to leave for other targets.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.events import AskToLeave
+from vacnet.agent.long_running.census import Group, census_of_host
+from vacnet.agent.long_running.own_part import choose, own_cut
+from vacnet.agent.long_running.plan import Plan, Why, over_cap
 from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.spares import jobs_stopped_first
 from vacnet.api.rules import Rule
 from vacnet.decide import tickets
 
 NOT_NEEDED = "it is not needed"
+OVER_CAP = "its target is above its limit"
 DRAINED = "its host is drained"
 OLD = "its time is nearly up"
 OUTDATED = "it is outdated"
@@ -32,6 +36,7 @@ NOT_WANTED = {
     Rule.HEALTH_FAILED: "health_command fails",
     Rule.HEALTH_NOT_HERE: "health_command says so",
 }
+CANNOT_CREATE = (Rule.ENGINE_AWAY, Rule.CVMFS_AWAY, Rule.CREDENTIALS_AWAY, Rule.FILES_AWAY, Rule.FIT_NEVER)
 LAST_PART = 0.1
 """A worker is asked when once to twice this part of its life is left, so that not all go together."""
 LOTS = 1024
@@ -46,26 +51,34 @@ class Leaving(msgspec.Struct):
     due: float = math.inf
     """When the next look is needed."""
 
-    def review(self) -> Iterator[AskToLeave]:
-        """Ask the workers that should go.
+    def review(self) -> list[AskToLeave]:
+        """Ask workers to leave for the first reason that applies. The others need a new plan after that.
 
         The oldest are first, so one that hangs does not stay for ever. But while jobs wait, those are the
         nearest to the end of a slow boot.
         """
-        workers = [one for one in self.target.local.unfinished() if one.is_serving]
+        target = self.target
+        workers = [one for one in target.local.unfinished() if one.is_serving]
+        if (workers or target.rollout.is_active) and (reason := self._why_none_stays()):
+            target.rollout.forget_replaced()
+            return [self._ask(one, reason) for one in workers]
         if not workers:
-            return
-        for_all, surplus = self._why_none_stays(), self._own_surplus()
-        for machine in reversed(workers) if self.target.demand.waiting else workers:
-            old_at = self._old_at(machine)
-            if for_all or self.now >= old_at or machine.jobs <= surplus:
-                surplus -= machine.jobs
-                yield self._ask(machine, for_all or (OLD if self.now >= old_at else NOT_NEEDED))
-            else:
-                self.due = min(self.due, old_at)
-        if self.target.space.replacement.is_active and all(one.is_serving for one in workers):
-            for machine in Replacing(self.target, self.capacity, self.now).leavers(workers, self._surplus()):
-                yield self._ask(machine, OUTDATED if self.target.rollout.is_outdated(machine) else NOT_NEEDED)
+            return []
+        if target.demand.waiting:
+            workers.reverse()
+        plan = self._plan()
+        target.rollout.irreplaceable = plan.irreplaceable
+        if not plan.retires_old:
+            target.rollout.retirement_held_at = self.now
+        return (
+            list(self._over_host_cap(workers))
+            or [self._ask(one, OLD) for one in workers if self._is_old(one, plan)]
+            or list(self._planned(workers, plan))
+            or [
+                self._ask(one, OUTDATED)
+                for one in Replacing(target, self.capacity, self.now).vacate(plan.vacate)
+            ]
+        )
 
     def _why_none_stays(self) -> str:
         if self.capacity.host.facts.draining:
@@ -75,23 +88,66 @@ class Leaving(msgspec.Struct):
         check = StartCheck(self.target, self.capacity, self.now)
         return next((reason for rule, reason in NOT_WANTED.items() if CONSTRAINTS[rule](check)), "")
 
-    def _old_at(self, machine: OwnMachine) -> float:
-        deadline_at = min(machine.deadline_at, self.capacity.host.facts.deadline_at or math.inf)
-        left = LAST_PART * (1 + tickets.lot(machine.uuid) % LOTS / LOTS)
-        return machine.created_at + (1 - left) * (deadline_at - machine.created_at)
+    def _plan(self) -> Plan:
+        space, slots_to_move = self.target.space, 0
+        if space.overflow and not space.replacement.is_active:
+            slots_to_move = space.overflow.take_slots_to_move(self.now)
+        return space.plan(slots_to_move=slots_to_move, can_start=self._can_start_anywhere())
 
-    def _surplus(self) -> int:
-        space = self.target.space
-        return space.staying.surplus(space.status, keeps_spares=not space.overflow) if space.staying else 0
+    def _can_start_anywhere(self) -> bool:
+        """Return whether a new worker would run. Failures say nothing once no more workers are tried."""
+        target, local = self.target, self.target.local
+        is_trying = target.demand.wanted or target.demand.spare_wanted or local.counts(self.now).row.unproven
+        if is_trying and target.status.needs_probe:
+            return False
+        check = StartCheck(target, self.capacity, self.now)
+        has_failed = is_trying and (local.back_off.count or local.not_made_seconds)
+        if not (has_failed or any(CONSTRAINTS[rule](check) for rule in CANNOT_CREATE)):
+            return True
+        return any(one.live and not one.row.doubted for one in target.space.others())
 
-    def _own_surplus(self) -> int:
-        space = self.target.space
-        if space.replacement.is_active:
-            return 0
-        surplus = max(self._surplus(), space.overflow.take_slots_to_move(self.now) if space.overflow else 0)
-        return surplus and surplus - jobs_stopped_first(self.target)
+    def _over_host_cap(self, workers: Sequence[OwnMachine]) -> Iterator[AskToLeave]:
+        target, now = self.target, self.now
+        if 0 < (cap := target.definition.max_machines_per_factory) < len(workers):
+            row = replace(target.local.row(now), rollout=target.rollout.row(target.local, now))
+            census = census_of_host(row, is_rolling_out=target.rollout.is_active)
+            for cut in over_cap(census, cap, target.space.replacement):
+                yield from (self._ask(one, OVER_CAP) for one in choose(target, cut, workers, now))
+
+    def _planned(self, workers: Sequence[OwnMachine], plan: Plan) -> Iterator[AskToLeave]:
+        target = self.target
+        if plan.leave and self.now < target.rollout.census_due:
+            self.due = min(self.due, target.rollout.census_due)
+            return
+        for cut in plan.leave:
+            for machine in choose(target, own_cut(target, cut), workers, self.now):
+                if cut.why is Why.OVER_CAP:
+                    yield self._ask(machine, OVER_CAP)
+                    continue
+                if cut.group is Group.OUTDATED and not plan.has_shrunk:
+                    target.rollout.note_replaced(machine)
+                yield self._ask(machine, OUTDATED if cut.group is Group.OUTDATED else NOT_NEEDED)
+
+    def _is_old(self, machine: OwnMachine, plan: Plan) -> bool:
+        """Return whether a worker is near a deadline. The built-in one kills nothing, so it can wait."""
+        chance = tickets.lot(machine.uuid) % LOTS / LOTS
+
+        def shortly_before(deadline_at: float) -> float:
+            return machine.created_at + (1 - LAST_PART * (1 + chance)) * (deadline_at - machine.created_at)
+
+        old_at = shortly_before(machine.deadline_at)
+        if machine.definition.outlives_deadline:  # those that had to wait do not all go together either
+            delay = chance * LAST_PART * machine.definition.max_wallclock_seconds
+            old_at = (
+                max(old_at, self.target.rollout.retirement_held_at + delay) if plan.retires_old else math.inf
+            )
+        old_at = min(old_at, shortly_before(self.capacity.host.facts.deadline_at or math.inf))
+        if self.now < old_at:
+            self.due = min(self.due, old_at)
+        return self.now >= old_at
 
     def _ask(self, machine: OwnMachine, reason: str) -> AskToLeave:
         self.target.local.ask_to_leave(machine, self.now)
         self.target.space.mark_changed()
-        return AskToLeave(machine.uuid, self.now, "", reason)
+        self.due = self.now
+        return AskToLeave(machine.uuid, self.now, "", reason, by_signal=True)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 
 import msgspec
 
 from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.long_running.census import Group
 from vacnet.agent.own_machine import EndKind, OwnMachine
 from vacnet.agent.self_check import SelfCheck
+from vacnet.decide.placement import Allocation
 from vacnet.decide.rollout import LASTING_SECONDS
 from vacnet.gossip.rows import Rollout
 from vacnet.outcomes import Kind, Outcome
@@ -16,7 +19,11 @@ from vacnet.outcomes import Kind, Outcome
 SPARE_TRIAL_SECONDS = 120.0
 """A spare machine that gets no job has passed after `fizzle_seconds`, but at the latest after this time."""
 VACATED_SECONDS = 60.0
-"""How long a successor is awaited in the room of an outdated machine. Another target may have taken it."""
+"""How long a successor is awaited in the room of an outdated machine. It may have started elsewhere."""
+NEWS_SECONDS = 5.0
+"""How long it takes to hear that the workers of other hosts are outdated too."""
+STALLED_SECONDS = 30.0
+"""If no host can make room for a successor for so long, the admin is told."""
 FAILURES_KEPT = 256
 
 
@@ -28,11 +35,17 @@ class Failure(msgspec.Struct, frozen=True):
     """If not, it ended early by itself. That counts only while it endangers outdated machines."""
 
 
-class Vacated(msgspec.Struct, frozen=True):
-    """An outdated machine that was asked to leave before there was a successor."""
+class Vacancy(msgspec.Struct, frozen=True):
+    """The outdated machines that were asked to leave so that one successor can start."""
 
-    machine: OwnMachine
+    machines: Sequence[OwnMachine]
     slots: int
+
+    @property
+    def expires_at(self) -> float:
+        return (
+            max(math.inf if one.ended_at is None else one.ended_at for one in self.machines) + VACATED_SECONDS
+        )
 
 
 class OwnRollout(msgspec.Struct):
@@ -45,14 +58,24 @@ class OwnRollout(msgspec.Struct):
     is_stopped: bool = False
     can_vacate: bool = False
     waits_since: float = math.inf
-    """Since when successors have been missing."""
-    vacated: list[Vacated] = msgspec.field(default_factory=list)
+    """Since when this host could make room for a missing successor."""
+    stalled_since: float = math.inf
+    """Since when no host can."""
+    vacancies: list[Vacancy] = msgspec.field(default_factory=list)
+    irreplaceable: frozenset[Group] = frozenset()
+    """As in the last plan."""
+    retirement_held_at: float = -math.inf
+    """When a plan last kept old workers."""
     has_run: bool | None = None
     """None until the revision changes."""
     not_made_until: float = -math.inf
     """A successor could not be created. That counts as a failure only until the next attempt."""
     _on_trial: dict[str, bool] = msgspec.field(default_factory=dict)
     """By UUID, whether a successor has begun to run."""
+    _began_at: float = math.inf
+    """Like `active_since`, but each revision begins again."""
+    _replaced: int = 0
+    """Machines from before that time which this rollout has sent away. They still count for its floor."""
     _passed: int = 0
     _lasts_at: float = math.inf
     """When the first successor that passed is `LASTING_SECONDS` old."""
@@ -64,6 +87,11 @@ class OwnRollout(msgspec.Struct):
     def is_active(self) -> bool:
         return self.active_since < math.inf
 
+    @property
+    def census_due(self) -> float:
+        """When the groups can be trusted. Before, each host would give up its own outdated workers first."""
+        return self._began_at + NEWS_SECONDS if self.is_active else -math.inf
+
     def follow_revision(self, local: LocalTarget) -> bool:
         """Begin again if the target runs something else now; return whether it does."""
         before, self.revision = self.revision, local.target.revision or self.revision
@@ -73,6 +101,7 @@ class OwnRollout(msgspec.Struct):
                 local.error_code, local.error_at = 0, None
             self._passed, self._lasts_at, self._failures = 0, math.inf, []
             self.has_run, self._on_trial, self.not_made_until = False, {}, -math.inf
+            self._began_at, self._replaced, self.stalled_since = math.inf, 0, math.inf
         return is_new
 
     def set_active(self, now: float, *, is_active: bool) -> None:
@@ -80,8 +109,9 @@ class OwnRollout(msgspec.Struct):
         if is_active != self.is_active and (is_active or not self.is_stopped):
             self._failures = []
         self.active_since = min(self.active_since, now) if is_active else math.inf
+        self._began_at = min(self._began_at, now) if is_active else math.inf
         if not is_active:
-            self._passed, self._lasts_at = 0, math.inf
+            self._passed, self._lasts_at, self._replaced = 0, math.inf, 0
             self._failures = [one for one in self._failures if one.is_error]
 
     def forget_failures(self, *, since: float = -math.inf) -> None:
@@ -101,20 +131,81 @@ class OwnRollout(msgspec.Struct):
         is_offered = (machine.is_serving or machine.is_idle) and machine.leave_by is None
         return is_successor and is_offered and now < _passes_at(machine)
 
+    def group_of(self, machine: OwnMachine, now: float) -> Group:
+        if self.is_outdated(machine):
+            return Group.OUTDATED
+        return Group.ON_TRIAL if self.is_active and self._is_on_trial(machine, now) else Group.CURRENT
+
+    def replaceable_workers(self, local: LocalTarget, now: float) -> list[OwnMachine]:
+        workers = (one for one in local.unfinished() if one.is_serving)
+        return [one for one in workers if self.group_of(one, now) not in self.irreplaceable]
+
+    # --- room and the floor -----------------------------------------------------------------------------
+
+    def lacks_room(self, now: float) -> bool:
+        return now >= self.stalled_since + STALLED_SECONDS
+
+    def note_replaced(self, machine: OwnMachine) -> None:
+        self._replaced += machine.created_at < self._began_at
+
+    def forget_replaced(self) -> None:
+        """Take this host out of the floor, because it is to have no workers."""
+        self._replaced = 0
+
+    def vacate(self, machines: Sequence[OwnMachine]) -> None:
+        self.vacancies.append(Vacancy(machines, sum(one.jobs for one in machines)))
+        self.waits_since = math.inf
+        for machine in machines:
+            self.note_replaced(machine)
+
+    def room_kept(self) -> list[Allocation]:
+        """Return the room that workers have vacated, and that other targets leave to their successors."""
+        machines = (one for vacancy in self.vacancies for one in vacancy.machines if not one.waits)
+        return [] if self.is_stopped else [one.allocation for one in machines if not one.unfinished]
+
+    def give_up_vacancies(self) -> None:
+        """Leave the room to a target that is below its share, and would have got it without the rollout."""
+        self._lower_floor(sum(len(one.machines) for one in self.vacancies))
+        self.vacancies = []
+
+    def _fill_vacancies(self, successor: OwnMachine) -> None:
+        """A successor that has the slots of several machines stands for all of them."""
+        slots, machines = successor.jobs, 0
+        while self.vacancies and self.vacancies[0].slots <= slots:
+            filled = self.vacancies.pop(0)
+            slots, machines = slots - filled.slots, machines + len(filled.machines)
+        if machines:
+            self._lower_floor(machines - 1)
+        else:
+            del self.vacancies[:1]
+
+    def _lower_floor(self, machines: int) -> None:
+        self._replaced = max(0, self._replaced - machines)
+
+    def _at_start(self, machines: Sequence[OwnMachine]) -> int:
+        """Return this host's part of what the floor is taken from. Losses to other causes lower it."""
+        if not self.is_active:
+            return 0
+        remaining = sum(one.is_serving for one in machines if one.created_at < self._began_at)
+        lost = sum(one.leave_by is not None for one in machines if one.created_at >= self._began_at)
+        return remaining + max(0, self._replaced - lost)
+
+    # --- trials -----------------------------------------------------------------------------------------
+
     def review(self, local: LocalTarget, now: float) -> float:
         """Note which successors have started or passed; return when time alone changes the row."""
         due = [self.not_made_until]
         for machine in filter(self._is_current, local.unfinished()):
             if self._is_on_trial(machine, now):
                 if machine.running and not self._on_trial.get(machine.uuid):
-                    self.vacated = self.vacated[1:]
+                    self._fill_vacancies(machine)
                 self._on_trial[machine.uuid] = machine.running
             elif now >= _passes_at(machine):
                 self._note_work(machine, was_on_trial=self._on_trial.pop(machine.uuid, None) is not None)
             due.append(_passes_at(machine))
         if not local.not_made_seconds:  # otherwise a successor waits for its image
-            self.vacated = [one for one in self.vacated if now < _expires_at(one)]
-        due += [self._lasts_at, *map(_expires_at, self.vacated)]
+            self.vacancies = [one for one in self.vacancies if now < one.expires_at]
+        due += [self._lasts_at, *(one.expires_at for one in self.vacancies)]
         return min((at for at in due if at > now), default=math.inf)
 
     def _note_work(self, machine: OwnMachine, *, was_on_trial: bool) -> None:
@@ -129,6 +220,8 @@ class OwnRollout(msgspec.Struct):
         """Count a machine that has ended, if it was a successor."""
         was_on_trial = self._on_trial.pop(machine.uuid, None) is not None
         is_error, is_asked = outcome.kind is Kind.ERROR, machine.leave_by is not None or outcome.stopped
+        if machine.leave_by is not None and machine.created_at >= self._began_at:
+            self._lower_floor(1)
         if is_asked or not self._is_current(machine):
             return
         if machine.end_kind in {EndKind.OK, EndKind.EMPTIED}:
@@ -158,12 +251,14 @@ class OwnRollout(msgspec.Struct):
             failed=failed,
             slots_outdated=sum(one.jobs for one in outdated),
             slots_on_trial=sum(one.jobs for one in on_trial),
-            slots_vacated=sum(one.slots for one in self.vacated),
+            slots_vacated=sum(one.slots for one in self.vacancies),
             slots_largest=max((one.jobs for one in outdated), default=0),
             has_lasted=now >= self._lasts_at,
             can_vacate=self.can_vacate,
             stopped=self.is_stopped and failed > 0,
             has_run=bool(self.has_run),
+            outdated_serving=sum(one.jobs > 0 for one in outdated),
+            at_start=self._at_start(machines),
         )
 
 
@@ -174,8 +269,3 @@ def _passes_at(machine: OwnMachine) -> float:
     if machine.waits and machine.started_at is not None and machine.ages:
         return machine.started_at + min(SPARE_TRIAL_SECONDS, machine.definition.fizzle_seconds)
     return math.inf
-
-
-def _expires_at(vacated: Vacated) -> float:
-    ended_at = vacated.machine.ended_at
-    return math.inf if ended_at is None else ended_at + VACATED_SECONDS

@@ -7,22 +7,25 @@ machine can take.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
+from typing import ClassVar
 
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.agent.demand_source import DemandSource, Situation
 from vacnet.agent.learned_times import Longest
-from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.long_running.plan import Plan
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.on_the_way import USUAL_SECONDS, OnTheWay
 from vacnet.agent.queues.set_aside import Retries, has_found_work
-from vacnet.agent.queues.spare_count import SpareCount
-from vacnet.config.model import Proof
+from vacnet.agent.queues.spare_count import SpareCount, plan_rollout
+from vacnet.config.model import Proof, Target
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.host_order import Fitness
 from vacnet.decide.rollout import Replacement
-from vacnet.decide.target_status import TargetStatus, WindowIdentity
+from vacnet.decide.target_status import TargetReport, TargetStatus, WindowIdentity
 from vacnet.outcomes import Kind, means
 
 BUSY_PERIODS = 3
@@ -34,11 +37,10 @@ LOST_FACTOR, LOST_SECONDS_MIN, LOST_SECONDS = 3.0, 120.0, 600.0
 second figure. The third applies until a machine has shown how long it boots."""
 
 
-class CountedQueue(msgspec.Struct):
+class CountedQueue(DemandSource):
     """One target whose queue is asked, under version 4 of the rules."""
 
-    local: LocalTarget
-    factory: str
+    counts_jobs: ClassVar[bool] = True
     on_the_way: OnTheWay = msgspec.field(default_factory=OnTheWay)
     spares: SpareCount = msgspec.field(default_factory=SpareCount)
     _retries: Retries = msgspec.field(default_factory=Retries)
@@ -50,6 +52,55 @@ class CountedQueue(msgspec.Struct):
     """
     _boot: Longest = msgspec.field(default_factory=Longest)
     """The time from a start to its `job_started`; 0 if there was none yet."""
+
+    def read_row(self, before: TargetReport | None, after: TargetReport, now: float) -> None:
+        target = self.local.target
+        if before is None:
+            if after.factory != self.factory:
+                self.on_the_way.read_first_row(target, after.factory, after.row, now)
+            return
+        if not before.live:
+            self.on_the_way.note_silence(after.factory, now)
+        self.on_the_way.read_row(target, after.factory, before.row, after.row, now)
+        if target.spare_machines:
+            self.spares.read_row(target, before.row, after.row)
+
+    def read_status(self, add_up: Callable[[], TargetStatus], _replacement: Replacement, now: float) -> None:
+        local, status = self.local, add_up()
+        local.nowork_ends = [end for end in local.nowork_ends if end > local.window.opened_at]
+        if not local.queue.has_answer(status, now):
+            self.on_the_way.pause(now)
+            self.spares.note_no_answer(now)
+            local.count_unjudged()
+        elif self.on_the_way.is_new(status.answer):
+            self.read_answer(status, now)
+
+    def window_opened(self, jobs_set_aside: int, now: float) -> None:
+        self.local.nowork_ends = []
+        self.local.jobs.set_aside.begin(jobs_set_aside, now)
+
+    def edited(self) -> None:
+        self.spares.paused_until = -math.inf
+
+    def prepare(self, machine: OwnMachine, status: TargetStatus) -> Target:
+        target = self.local.target
+        is_for_set_aside = machine.ticket.number >= 0 and status.jobs_set_aside > 0
+        machine.jobs = 0 if is_for_set_aside else target.jobs_per_machine(machine.processors)
+        machine.is_counted, machine.waits = status.demand.is_dealt, target.spare_machines > 0
+        return target
+
+    def plan(self, status: TargetStatus, replacement: Replacement, situation: Situation) -> Plan:
+        return plan_rollout(status, replacement, is_in_reserve=situation.is_in_reserve)
+
+    def has_started(self, factory: str) -> bool:
+        return self.on_the_way.has_started(factory)
+
+    def next_change(self, now: float) -> float:
+        return self.spares.paused_until if now < self.spares.paused_until else math.inf
+
+    @property
+    def stuck_since(self) -> float:
+        return self.spares.stuck_since
 
     def read_answer(self, status: TargetStatus, now: float) -> None:
         """Draw the conclusions from a new answer."""
@@ -139,6 +190,8 @@ class CountedQueue(msgspec.Struct):
 
     def apply(self, status: TargetStatus, replacement: Replacement, now: float) -> TargetStatus:
         """Return the status with what the queue says, and with its spare machines."""
+        if not self.local.queue.has_answer(status, now):
+            return self.local.queue.without_answer(status, now)
         status = self._with_jobs(status)
         if not status.target.spare_machines:
             return status

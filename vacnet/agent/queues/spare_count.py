@@ -15,6 +15,8 @@ import math
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.agent.long_running.census import census_of_space
+from vacnet.agent.long_running.plan import Plan, may_vacate, slots_to_replace, surplus
 from vacnet.config.model import Target
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import DemandKind
@@ -75,7 +77,7 @@ class SpareCount(msgspec.Struct):
         spare = max(0, min(status.jobs_unproven, jobs_expected - waiting)) // each
         fails = status.needs_probe and not status.jobs_set_aside
         may_start = not (status.demand.wanted or fails or now < self.paused_until)
-        successors = replacement.slots_missing(spare * each, target.spare_machines * each, each)
+        successors = slots_to_replace(spare * each, target.spare_machines * each, each, replacement)
         missing = max(target.spare_machines - spare, math.ceil(successors / each))
         if is_fit and status.jobs_doubted:
             on_fit_hosts = (status.jobs_unproven - status.jobs_doubted) // each
@@ -83,6 +85,27 @@ class SpareCount(msgspec.Struct):
         missing = max(0, missing) if may_start else 0
         state = WindowState.OPEN if counted and status.jobs_set_aside else status.state  # no probes
         return replace(status, state=state, demand=replace(status.demand, spare=spare, spare_wanted=missing))
+
+
+def surplus_slots(status: TargetStatus, *, is_in_reserve: bool) -> int:
+    """Return for how many jobs the space has idle machines beyond `spare_machines`; in reserve, any.
+
+    While jobs wait, nobody knows which machines will take them.
+    """
+    if status.demand.waiting > status.jobs_set_aside:
+        return 0
+    kept = 0 if is_in_reserve else status.target.spare_machines
+    return max(0, status.demand.spare - kept) * status.target.slots_each
+
+
+def plan_rollout(status: TargetStatus, replacement: Replacement, *, is_in_reserve: bool) -> Plan:
+    """Return which spare machines go during a rollout. They run no jobs, so they need no floor."""
+    if not status.demand.has_count:
+        return Plan()
+    census = census_of_space(status, replacement)
+    kept = census.slots - surplus_slots(status, is_in_reserve=is_in_reserve)
+    vacate = may_vacate(census, 0, status.target.slots_each, replacement)
+    return Plan(leave=surplus(census, kept, replacement), vacate=vacate)
 
 
 def with_spares_as_demand(status: TargetStatus, allowed: int) -> TargetStatus:

@@ -67,6 +67,7 @@ class Rollouts(msgspec.Struct):
         revision, stop = self.revisions.targets[name], self._stops.get(name)
         is_stopped = row.stopped and revision.is_settled
         stopped = stop.problem if stop and is_stopped and stop.revision == revision.saved.revision else None
+        no_room = _no_room(target, now) if revision.is_settled else None
         return HostRollout(
             target=name,
             restarts=revision.saved.restarts_ordered,
@@ -77,7 +78,7 @@ class Rollouts(msgspec.Struct):
             on_trial=row.on_trial,
             is_vacated=row.slots_vacated > 0,
             has_run=row.has_run,
-            problem=self.images.failure(name) or stopped or self.revisions.problem(name),
+            problem=self.images.failure(name) or stopped or no_room or self.revisions.problem(name),
         )
 
     async def _check(self, now: float) -> None:
@@ -95,10 +96,11 @@ class Rollouts(msgspec.Struct):
             elif stop and target.rollout.is_active and now < stop.seen_at + RECOVERY_SECONDS:
                 stops[target.name] = stop
         self._stops = stops
-        self.warnings.replace(Topic.ROLLOUT, filter(None, self._problems()))
+        self.warnings.replace(Topic.ROLLOUT, filter(None, self._problems(now)))
 
-    def _problems(self) -> Iterator[Problem | None]:
+    def _problems(self, now: float) -> Iterator[Problem | None]:
         yield from (stop.problem for stop in self._stops.values())
+        yield from (_no_room(target, now) for target in self._targets())
         for name in self.revisions.targets:
             yield from (self.images.failure(name), self.revisions.problem(name))
 
@@ -122,6 +124,21 @@ class Rollouts(msgspec.Struct):
         own = (row for row in ended if row.target == target.name and row.created_boot >= since)
         failed = [row for row in own if not read_outcome(row).stopped]
         return min(failed, key=lambda row: row.outcome_kind != Kind.ERROR, default=None)
+
+
+def _no_room(target: ScheduledTarget, now: float) -> Problem | None:
+    if not (target.rollout.lacks_room(now) and target.rollout.row(target.local, now).outdated):
+        return None
+    name = target.name
+    text = (
+        f"the rollout of {name} has stopped, because a new machine does not fit into the room that the old "
+        "ones can spare"
+    )
+    remedy = (
+        "add room, make the machines smaller, or roll back with `vacnet config push --undo`; to give up all "
+        f"old machines at once, run `vacnet target hold {name} --space`, and then release the hold"
+    )
+    return TargetProblem("rollout.no-room", text, remedy, target=name)
 
 
 def _ago(at: float, now: float) -> float | None:
