@@ -15,14 +15,14 @@ import msgspec
 
 from vacnet.agent.events import AskQueue, QueueAnswered, QueueChanged
 from vacnet.api.conditions import TargetProblem, Topic
+from vacnet.brokers.command import JobCounter
+from vacnet.brokers.counter import QueueCounter
+from vacnet.brokers.counts import Count
 from vacnet.config.model import Target
 from vacnet.config.queue import Queue
 from vacnet.config.sections import FetchSettings
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds, tick
-from vacnet.fetch.queues.command import JobCounter
-from vacnet.fetch.queues.counter import QueueCounter
-from vacnet.fetch.queues.counts import Count
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 

@@ -6,11 +6,11 @@ import time
 import pytest
 
 from tests.integration.queues.brokers import PASSWORD
+from vacnet.brokers.counter import QueueCounter
+from vacnet.brokers.failover import STRANDED_POLLS
 from vacnet.cli.checks.queues import QueueChecks
 from vacnet.config.model import Target
 from vacnet.config.queue import QUEUE
-from vacnet.fetch.queues.counter import QueueCounter
-from vacnet.fetch.queues.failover import STRANDED_POLLS
 from vacnet.machines.driver import UnavailableError
 
 PATIENCE_SECONDS = 60

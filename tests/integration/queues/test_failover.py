@@ -7,9 +7,9 @@ import pytest
 
 from tests import wording
 from tests.integration.queues.brokers import PASSWORD, Redis
+from vacnet.brokers.counts import Count
+from vacnet.brokers.failover import STRANDED_POLLS
 from vacnet.cli.checks.queues import QueueChecks
-from vacnet.fetch.queues.counts import Count
-from vacnet.fetch.queues.failover import STRANDED_POLLS
 
 pytestmark = pytest.mark.engine("redis")
 
@@ -98,12 +98,12 @@ async def test_an_address_that_was_down_is_not_waited_for(both, first, monkeypat
     await both.count()
     first.start()
     first.process.send_signal(signal.SIGSTOP)
-    monkeypatch.setattr("vacnet.fetch.queues.poller.TIMEOUT_SECONDS", 3600)
+    monkeypatch.setattr("vacnet.brokers.poller.TIMEOUT_SECONDS", 3600)
     assert await asyncio.wait_for(both.count(), 60) == Count(2)
 
 
 async def test_a_name_that_moves_is_followed_at_the_next_reconnection(moved, monkeypatch):
-    monkeypatch.setattr("vacnet.fetch.queues.poller.RECONNECT_SECONDS", 0)
+    monkeypatch.setattr("vacnet.brokers.poller.RECONNECT_SECONDS", 0)
     assert await moved.count() == Count(2)
 
 
@@ -113,7 +113,7 @@ async def test_a_name_is_followed_at_once_if_the_old_master_is_a_stale_replica(m
 
 
 async def test_reconnecting_misses_neither_a_taken_job_nor_a_new_one(asker, first, monkeypatch):
-    monkeypatch.setattr("vacnet.fetch.queues.poller.RECONNECT_SECONDS", 0)
+    monkeypatch.setattr("vacnet.brokers.poller.RECONNECT_SECONDS", 0)
     queue = asker("list", first.url, name="jobs")
     await queue.count()
     first.run("lpush", "jobs", "one")

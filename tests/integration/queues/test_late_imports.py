@@ -16,5 +16,5 @@ def test_a_factory_without_a_queue_imports_no_client():
         space.wait_whole()
         until(lambda: factory.space().targets[0].waiting == 0, 30, "the jobs are counted")
         imported = {line.rpartition("|")[2].strip() for line in factory.log.read_text().splitlines()}
-    assert "vacnet.fetch.queues.counter" in imported
+    assert "vacnet.brokers.counter" in imported
     assert imported & {"redis", "aiormq", "jmespath"} == set()

@@ -9,7 +9,7 @@ from tests import wording
 from tests.integration.queues.applications import KINDS, Application, kill
 from tests.integration.queues.asking import uncounted
 from tests.integration.queues.brokers import Redis
-from vacnet.fetch.queues.counts import Count
+from vacnet.brokers.counts import Count
 
 pytestmark = [pytest.mark.engine("redis"), pytest.mark.slow]
 LATE = json.dumps({"task_acks_late": True})

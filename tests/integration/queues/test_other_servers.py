@@ -13,8 +13,8 @@ from tests.engines.queues import postgresql_programs
 from tests.integration.pages.blocks import ROOT
 from tests.integration.queues.brokers import PASSWORD
 from tools.space.space import free_ports
-from vacnet.fetch.queues.command import JobCounter
-from vacnet.fetch.queues.counts import Count
+from vacnet.brokers.command import JobCounter
+from vacnet.brokers.counts import Count
 from vacnet.machines.driver import UnavailableError
 
 pytestmark = pytest.mark.slow

@@ -16,7 +16,7 @@ from tests.integration.examples.site import Site
 from tests.integration.queues.applications import Application
 from tests.integration.queues.asking import uncounted
 from tests.integration.queues.brokers import PASSWORD, RabbitMq
-from vacnet.fetch.queues.counts import Count
+from vacnet.brokers.counts import Count
 
 pytestmark = [pytest.mark.engine("rabbitmq"), pytest.mark.engine("workers"), pytest.mark.slow]
 
@@ -93,7 +93,7 @@ async def test_the_check_tries_the_management_api_before_the_queue_exists(rabbit
 async def test_counting_fails_over_and_returns_with_each_brokers_management_api(
     site, rabbit, asker, monkeypatch
 ):
-    monkeypatch.setattr("vacnet.fetch.queues.poller.RECONNECT_SECONDS", 0)
+    monkeypatch.setattr("vacnet.brokers.poller.RECONNECT_SECONDS", 0)
     first = RabbitMq(site, has_management=True)
     Application(site, "celery", rabbit.url).submit(queue="left")
     apis = f"{first.management_url};{rabbit.management_url}"
@@ -153,7 +153,7 @@ async def test_a_broker_that_hangs_or_restarts_is_asked_again(rabbit, asker, mon
     queue = asker("celery", rabbit.url, name="none")
     await queue.count()
     with monkeypatch.context() as patch, ExitStack() as frozen:
-        patch.setattr("vacnet.fetch.queues.poller.TIMEOUT_SECONDS", 1)
+        patch.setattr("vacnet.brokers.poller.TIMEOUT_SECONDS", 1)
         for child in psutil.Process(rabbit.process.pid).children(recursive=True):
             child.suspend()
             frozen.callback(child.resume)

@@ -9,8 +9,8 @@ import pytest
 from tests import wording
 from tests.engines.queues import VALKEY
 from tests.integration.queues.brokers import PASSWORD, Redis
-from vacnet.fetch.queues.connections import BYTES_MAX
-from vacnet.fetch.queues.counts import Count
+from vacnet.brokers.connections import BYTES_MAX
+from vacnet.brokers.counts import Count
 
 pytestmark = [pytest.mark.engine("redis"), pytest.mark.slow]
 PROGRAMS = ["redis-server", pytest.param(VALKEY, id="valkey", marks=pytest.mark.engine("valkey"))]
@@ -147,7 +147,7 @@ async def test_a_server_that_hangs_times_out_and_is_asked_again(site, asker, mon
     with monkeypatch.context() as patch, ExitStack() as frozen:
         redis.process.send_signal(signal.SIGSTOP)
         frozen.callback(redis.process.send_signal, signal.SIGCONT)
-        patch.setattr("vacnet.fetch.queues.poller.TIMEOUT_SECONDS", 0.4)
+        patch.setattr("vacnet.brokers.poller.TIMEOUT_SECONDS", 0.4)
         async with asyncio.timeout(5):
             assert await queue.failure() == "queue.timeout"
     assert await queue.count() == Count(0)

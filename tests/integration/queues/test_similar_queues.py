@@ -77,7 +77,7 @@ async def test_a_user_who_may_neither_write_nor_scan_finds_the_usual_queue(redis
 
 
 async def test_the_search_of_a_large_database_is_bounded(redis, asker, monkeypatch):
-    monkeypatch.setattr("vacnet.fetch.queues.search.SCANS_MAX", 2)
+    monkeypatch.setattr("vacnet.brokers.search.SCANS_MAX", 2)
     redis.run("eval", "for n = 1, 10000 do redis.call('set', n, '') end", "0")
     await uncounted(asker("rq", redis.url, name="mail"))
     assert "cmdstat_scan:calls=2," in redis.run("info", "commandstats")

@@ -10,9 +10,9 @@ from tests import wording
 from tests.unit.fetch.test_tokens import _has_ended
 from tests.unit.machines.harness import until
 from tests.unit.test_tasks import no_thread
+from vacnet.brokers.command import JobCounter
+from vacnet.brokers.counts import JOBS_MAX, Count
 from vacnet.fetch.commands import quote_output
-from vacnet.fetch.queues.command import JobCounter
-from vacnet.fetch.queues.counts import JOBS_MAX, Count
 from vacnet.machines.driver import UnavailableError
 
 
@@ -74,7 +74,7 @@ async def test_anything_else_is_explained_without_the_arguments(tmp_path, case):
 
 
 async def test_a_command_that_hangs_is_killed_with_its_children(tmp_path, monkeypatch):
-    monkeypatch.setattr("vacnet.fetch.queues.command.TIMEOUT_SECONDS", 0.5)
+    monkeypatch.setattr("vacnet.brokers.command.TIMEOUT_SECONDS", 0.5)
     with wording.raises(UnavailableError, "queue.timeout"):
         await JobCounter().count(command(tmp_path, f"sleep 600 & echo $! >{tmp_path}/child; echo 1; wait"))
     await until(lambda: _has_ended(int((tmp_path / "child").read_text())))

@@ -9,12 +9,12 @@ import pytest
 
 from tests import codes, wording
 from tests.unit.fetch.fetch_servers import answer, says, serving
+from vacnet.brokers import web
+from vacnet.brokers.connections import explain
+from vacnet.brokers.counter import QueueCounter
+from vacnet.brokers.counts import JOBS_MAX, Count
 from vacnet.config.model import Target
 from vacnet.config.queue import QUEUE
-from vacnet.fetch.queues import web
-from vacnet.fetch.queues.connections import explain
-from vacnet.fetch.queues.counter import QueueCounter
-from vacnet.fetch.queues.counts import JOBS_MAX, Count
 from vacnet.machines.driver import UnavailableError
 
 
@@ -149,7 +149,7 @@ def floods(start):
 )
 async def test_a_server_that_hangs_closes_or_floods_is_left(count, monkeypatch, kind, scheme, serve, code):
     if serve is never_answers:
-        monkeypatch.setattr("vacnet.fetch.queues.poller.TIMEOUT_SECONDS", 0.2)
+        monkeypatch.setattr("vacnet.brokers.poller.TIMEOUT_SECONDS", 0.2)
     served = []
     async with await asyncio.start_server(
         lambda *streams: served.append(asyncio.create_task(serve(*streams))), "127.0.0.1", 0

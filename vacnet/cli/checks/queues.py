@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from vacnet.brokers.command import JobCounter
+from vacnet.brokers.counter import QueueCounter
 from vacnet.cli.checks.similar_queues import Counted, find_uncounted
 from vacnet.cli.checks.worker_flags import check_flags
 from vacnet.config.model import Target
@@ -11,8 +13,6 @@ from vacnet.config.queue import Queue, QueueKind
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
 from vacnet.factory.health.checks import with_effect
-from vacnet.fetch.queues.command import JobCounter
-from vacnet.fetch.queues.counter import QueueCounter
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import read_launch
 from vacnet.problems import Problem, ProblemError

@@ -12,10 +12,10 @@ from difflib import SequenceMatcher
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.brokers.counts import Count, QueueName
+from vacnet.brokers.poller import Poller
 from vacnet.config.model import Target
 from vacnet.config.queue import USUAL_NAMES, Queue, QueueKind, Server, Service
-from vacnet.fetch.queues.counts import Count, QueueName
-from vacnet.fetch.queues.poller import Poller
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 from vacnet.quantities import plural
@@ -79,7 +79,7 @@ async def find_uncounted(
 async def _search(
     idle: Sequence[Counted], counted: Sequence[Counted], mentioned: set[str], ca_file: str
 ) -> list[tuple[Target, Problem]]:
-    from vacnet.fetch.queues.search import find_queues  # late: most sites need no client
+    from vacnet.brokers.search import find_queues  # late: most sites need no client
 
     queue, server = idle[0].queue, idle[0].server
     # Hosts are not compared, because one broker may have several names.

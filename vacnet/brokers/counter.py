@@ -7,13 +7,13 @@ from collections.abc import Callable
 from functools import partial
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
+from vacnet.brokers.connections import invalid
+from vacnet.brokers.counts import JOBS_MAX, Count
+from vacnet.brokers.failover import Failover
 from vacnet.config.model import Target
 from vacnet.config.queue import Queue
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
-from vacnet.fetch.queues.connections import invalid
-from vacnet.fetch.queues.counts import JOBS_MAX, Count
-from vacnet.fetch.queues.failover import Failover
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import read_variables
 from vacnet.problems import Problem, ProblemError

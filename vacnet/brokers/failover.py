@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
+from vacnet.brokers.counts import Count
+from vacnet.brokers.poller import Poller
 from vacnet.config.queue import Queue, Service
-from vacnet.fetch.queues.counts import Count
-from vacnet.fetch.queues.poller import Poller
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 

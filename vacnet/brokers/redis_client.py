@@ -13,11 +13,11 @@ from collections.abc import Callable
 import msgspec
 from redis.exceptions import RedisError, ResponseError
 
+from vacnet.brokers.connections import Link, TooLargeError
+from vacnet.brokers.counts import Count
+from vacnet.brokers.redis_connection import Command, RedisConnection, refusal
+from vacnet.brokers.redis_layouts import LAYOUTS
 from vacnet.config.queue import Queue, Server
-from vacnet.fetch.queues.connections import Link, TooLargeError
-from vacnet.fetch.queues.counts import Count
-from vacnet.fetch.queues.redis_connection import Command, RedisConnection, refusal
-from vacnet.fetch.queues.redis_layouts import LAYOUTS
 from vacnet.machines.driver import UnavailableError
 
 UNREAD_SECONDS = 300.0

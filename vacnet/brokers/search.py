@@ -11,13 +11,13 @@ from msgspec.structs import replace
 from redis.exceptions import ResponseError
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
+from vacnet.brokers.connections import Link, explain
+from vacnet.brokers.counts import QueueName
+from vacnet.brokers.rabbitmq import RabbitClient
+from vacnet.brokers.redis_connection import RedisConnection
+from vacnet.brokers.redis_layouts import LAYOUTS
 from vacnet.config.queue import NAME_BYTES_MAX, USUAL_NAMES, Queue, Server, Service
 from vacnet.drivers.base import HangSafeReader
-from vacnet.fetch.queues.connections import Link, explain
-from vacnet.fetch.queues.counts import QueueName
-from vacnet.fetch.queues.rabbitmq import RabbitClient
-from vacnet.fetch.queues.redis_connection import RedisConnection
-from vacnet.fetch.queues.redis_layouts import LAYOUTS
 from vacnet.machines.driver import UnavailableError
 
 SCANS_MAX, KEYS_PER_SCAN = 100, 1000

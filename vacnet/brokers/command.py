@@ -6,8 +6,8 @@ import asyncio
 import re
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
+from vacnet.brokers.counts import Count, parse_number
 from vacnet.fetch.commands import CommandRunner, Output, program_of, quote_output
-from vacnet.fetch.queues.counts import Count, parse_number
 from vacnet.machines.driver import UnavailableError
 
 ANSWER = "one line: the number of waiting jobs, and optionally the number of running jobs"

@@ -11,11 +11,11 @@ from functools import partial
 from msgspec.structs import replace
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
+from vacnet.brokers.connections import explain, invalid
+from vacnet.brokers.counts import Client, Count
 from vacnet.config.queue import Queue, Server, Service
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
-from vacnet.fetch.queues.connections import explain, invalid
-from vacnet.fetch.queues.counts import Client, Count
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem, ProblemError
 
@@ -105,13 +105,13 @@ class Poller:
 def _make_client(queue: Queue, server: Server, ca_file: str, on_change: Callable[[], None]) -> Client:
     """Make a client; this blocks. The imports are late: most sites can save their time and memory."""
     if server.service is Service.REDIS:
-        from vacnet.fetch.queues.redis_client import RedisClient
+        from vacnet.brokers.redis_client import RedisClient
 
         return RedisClient(queue, server, ca_file, on_change)
     if server.service is Service.AMQP:
-        from vacnet.fetch.queues.rabbitmq import RabbitClient
+        from vacnet.brokers.rabbitmq import RabbitClient
 
         return RabbitClient(queue, server, ca_file)
-    from vacnet.fetch.queues.web import WebClient
+    from vacnet.brokers.web import WebClient
 
     return WebClient(queue, server, ca_file)

@@ -10,12 +10,12 @@ import jmespath
 import msgspec
 from jmespath.exceptions import JMESPathError
 
+from vacnet.brokers.connections import WRONG_PASSWORD
+from vacnet.brokers.counts import Count, parse_number
 from vacnet.config.queue import Queue, Server
 from vacnet.config.values import RefusedError
 from vacnet.fetch import http
 from vacnet.fetch.fetcher import tls_context
-from vacnet.fetch.queues.connections import WRONG_PASSWORD
-from vacnet.fetch.queues.counts import Count, parse_number
 from vacnet.machines.driver import UnavailableError
 
 BYTES_MAX = 1 << 20

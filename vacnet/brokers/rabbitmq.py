@@ -21,10 +21,10 @@ from aiormq.connection import TransportFactory
 from pamqp.constants import DOMAIN_REGEX
 from yarl import URL
 
+from vacnet.brokers.connections import WRONG_PASSWORD, Link
+from vacnet.brokers.counts import Count
+from vacnet.brokers.web import Endpoint
 from vacnet.config.queue import USUAL_NAMES, Queue, QueueKind, Server
-from vacnet.fetch.queues.connections import WRONG_PASSWORD, Link
-from vacnet.fetch.queues.counts import Count
-from vacnet.fetch.queues.web import Endpoint
 from vacnet.machines.driver import UnavailableError
 
 CLOSE_SECONDS = 0.5

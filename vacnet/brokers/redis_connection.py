@@ -11,7 +11,7 @@ from typing import Any
 from redis import exceptions
 from redis.asyncio.connection import Connection
 
-from vacnet.fetch.queues.connections import WRONG_PASSWORD, Link
+from vacnet.brokers.connections import WRONG_PASSWORD, Link
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 

@@ -9,8 +9,8 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
+from vacnet.brokers.counts import QueueName
 from vacnet.config.queue import Queue, QueueKind
-from vacnet.fetch.queues.counts import QueueName
 
 T = TypeVar("T")
 Run = Callable[..., Awaitable[list[Any]]]
