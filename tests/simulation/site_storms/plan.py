@@ -25,6 +25,7 @@ HOUR, DAY = 3600, 86400
 DATAGRAM_HOSTS_MAX = 4
 JOBS_MAX = 150
 """For each target."""
+DEPLOYS_PART = 0.5
 EXTRAS_PART = 0.2
 """So many storms have shared GPUs, so many epilogs, and so many hosts in reserve."""
 STOP_ALL_WORK = {
@@ -103,6 +104,9 @@ def draw(seed, pace=None):
     if extras.random() < EXTRAS_PART:
         for host in extras.sample(hosts, extras.randrange(len(hosts))):
             host["overflow_after_seconds"] = extras.choice((1, 30, 30, 300))
+    if pace is MINUTES and extras.random() < DEPLOYS_PART:
+        for name in [name for name, target in targets.items() if "idle_seconds" in target.options]:
+            faults += _deploy_under_load(extras, targets, name, seconds)
     return Plan(
         seed=seed,
         seconds=seconds,
@@ -156,6 +160,23 @@ def _share_gpus(rng, hosts, targets):
         host |= {"gpus": rng.choice((0, 2, 2, 3)), "machines_per_gpu": rng.choice((1, 2, 4))}
     for target in targets.values():
         target.options["gpus"] = rng.choice((0, 1, 1, 2))
+
+
+def _deploy_under_load(rng, targets, name, seconds):
+    """Give a target a backlog, and return faults that deploy other sizes or limits to all of its hosts."""
+    target, size = targets[name], targets[name].options["min_processors"]
+    targets[name] = replace(target, arrivals=((0, JOBS_MAX), *target.arrivals))
+    changes = (
+        {"min_processors": 2 * size},
+        {"memory_per_processor": "6 GiB"},
+        {"jobs_per_processor": 4},
+        {"max_machines_running": between(rng, 1, 8)},
+        {"max_processors_running": 2 * size * between(rng, 1, 4)},
+        {"max_machines_per_factory": 1},
+    )
+    at = rng.uniform(0.2, 0.5) * seconds
+    edit = Fault(Kind.EDIT, at, seconds, target.hosts, name, target.options | rng.choice(changes))
+    return [edit, replace(edit, kind=Kind.BROKEN_VERSION, detail=1)][: rng.choice((1, 1, 2))]
 
 
 def _target(rng, pace, hosts, seconds):

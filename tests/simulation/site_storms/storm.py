@@ -12,6 +12,7 @@ from tests.simulation.site_storms.checks import Checks
 from tests.simulation.site_storms.faults import Kind, facts_of
 from tests.simulation.site_storms.host import DirectAgent, StormNode
 from tests.simulation.site_storms.plan import definition
+from tests.simulation.site_storms.worker_checks import WorkerChecks
 from tests.simulation.site_storms.workers import StormWorkload
 from tests.simulation.world import BASE_SECONDS_MAX, KEYS
 from vacnet.agent import events
@@ -42,7 +43,7 @@ class Storm:
         self.workloads = {
             name: StormWorkload(self, self.targets[name], one.payload) for name, one in plan.targets.items()
         }
-        self.checks = Checks(self)
+        self.checks, self.worker_checks = Checks(self), WorkerChecks(self)
         self.active = []
         self.whole_from = 0.0
         """From when all factories run and hear each other; infinity while they do not."""
@@ -72,6 +73,7 @@ class Storm:
     def _see(self, host, what, now):
         self.trace(now, host, what)
         self.checks.see(self.nodes[host], what)
+        self.worker_checks.see(self.nodes[host], what)
 
     def up(self):
         return [node for node in self.nodes.values() if node.agent]
@@ -87,6 +89,7 @@ class Storm:
         for look in range(1, LOOKS + 1):
             self.clock.run_until(look / LOOKS * (self.plan.seconds + HEAL_SECONDS))
             self.checks.look()
+            self.worker_checks.look()
         for name, target in self.plan.targets.items():
             node = self.nodes[factory_name(target.hosts[0])]
             if node.agent.scheduler.targets[name].local.hold.held:  # its release went to a host that was down
@@ -142,6 +145,7 @@ class Storm:
             )
 
     def _apply(self):
+        self.worker_checks.disturbed()
         kinds = NOT_WHOLE if self.plan.has_datagrams else NOT_WHOLE - {Kind.LOSS}
         is_whole = not any(fault.kind in kinds for fault in self.active)
         self.whole_from = min(self.whole_from, self.clock.now + HEAL_SECONDS) if is_whole else math.inf

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from tests.simulation.site_storms.faults import Fault, Kind
 from tests.simulation.site_storms.plan import HOUR, Plan, PlannedTarget
 from tests.simulation.site_storms.run import COMMAND, failure_of, narrowed
+from tests.simulation.site_storms.storm import Storm
 from vacnet.agent.restore import restore
 from vacnet.config.sections import GIB
 from vacnet.simulate.site import Payload
@@ -105,6 +106,36 @@ def test_a_storm_passes_and_finds_a_bug_that_is_put_in(monkeypatch, storm, bug, 
     found = failure_of(storm)
     assert found.partition(":")[0] == failure
     assert found.endswith(f"{COMMAND} {storm.seed}")
+
+
+WORKERS = OPTIONS | {"idle_seconds": 60, "work_seconds": 5}
+BROKEN = Fault(Kind.BROKEN_VERSION, 100, 400, BOTH, "a", 1)
+
+
+def deploy(**options):
+    return plan(
+        Fault(Kind.EDIT, 100, 400, BOTH, "a", WORKERS | options), jobs=999, life=10, seconds=400, **WORKERS
+    )
+
+
+WORKER_CASES = {
+    "below the floor": (deploy(min_processors=2), "plan.floor", lambda *_: 0),
+    "vacated in vain": (deploy(min_processors=5), "vacating._Room.holds_replacement", True),
+    "cap not reached": (deploy(max_machines_running=2), "plan.over_cap", lambda *_: ()),
+    "retired without a replacement": (
+        plan(BROKEN, jobs=100, life=10, seconds=400, **WORKERS),
+        "plan._irreplaceable",
+        lambda *_: frozenset(),
+    ),
+}
+
+
+@pytest.mark.parametrize("failure", WORKER_CASES)
+def test_a_storm_passes_and_finds_a_bug_in_the_plan_for_workers(monkeypatch, failure):
+    storm, rule, broken = WORKER_CASES[failure]
+    Storm(storm).rage()
+    monkeypatch.setattr(f"vacnet.agent.long_running.{rule}", broken)
+    assert failure_of(storm).partition(":")[0] == failure
 
 
 def test_narrowing_keeps_only_the_faults_that_a_failure_needs(monkeypatch):

@@ -1,0 +1,109 @@
+"""What must hold for long-running workers throughout a storm. They are counted on the hosts."""
+
+from __future__ import annotations
+
+import math
+
+from tests.simulation.judge import needs_of
+from tests.simulation.site_storms.checks import require
+from tests.simulation.site_storms.faults import Kind
+from vacnet.agent import events
+from vacnet.agent.long_running.leaving import OLD, OUTDATED
+
+CAP_SECONDS = 30.0
+"""A lowered cap must be reached in this time."""
+
+
+def slots_of(workers):
+    return sum(one.definition.jobs_per_machine(one.processors) for one in workers)
+
+
+def floor_of(count):
+    return count - max(1, count // 4)
+
+
+class WorkerChecks:
+    """Watches one site."""
+
+    def __init__(self, storm):
+        self.storm = storm
+        self._at_start = {}
+        """By target, its workers and slots since anything but a rollout last took some away."""
+
+    def disturbed(self):
+        self._at_start.clear()
+
+    def _serving(self, name, nodes=None):
+        machines = (one for node in nodes or self.storm.nodes.values() for one in node.running(name))
+        return [one for one in machines if one.definition.is_long_running and not one.is_leaving]
+
+    def _agreed(self, name, seconds):
+        """Return a target, if all factories have had it and heard each other for so long."""
+        storm = self.storm
+        defined = [one for node in storm.nodes.values() for one in node.settings.targets if one.name == name]
+        is_quiet = storm.clock.now >= max(storm.whole_from, storm.checks.edited_at + seconds)
+        return defined[0] if defined and is_quiet and all(one == defined[0] for one in defined) else None
+
+    def see(self, node, what):
+        """Check an effect before it is carried out."""
+        if isinstance(what, events.MachineEnded) and not node.machines[what.uuid].is_leaving:
+            self._at_start.pop(node.machines[what.uuid].target, None)
+        if not (isinstance(what, events.AskToLeave) and what.by_signal and what.uuid in node.workers):
+            return
+        worker = node.machines[what.uuid]
+        known = node.agent.scheduler.targets[worker.target]
+        vacating = {one.uuid for vacancy in known.rollout.vacancies for one in vacancy.machines}
+        if what.uuid in vacating:
+            self._check_room(node, known.definition, vacating)
+        elif what.reason == OUTDATED or (what.reason == OLD and worker.definition.outlives_deadline):
+            self._check_replaceable(node, worker)
+        if what.reason == OUTDATED and (target := self._agreed(worker.target, 0)):
+            self._check_floor(target, worker, known.space.source)
+        else:
+            self._at_start.pop(worker.target, None)
+
+    def _check_room(self, node, target, vacating):
+        free = node.whole
+        for machine in node.running():
+            if machine.uuid not in vacating:
+                free = free.less(needs_of(machine.definition, machine.processors))
+        require(free.hold(needs_of(target, target.min_processors)), "vacated in vain", node.name)
+
+    def _check_replaceable(self, node, worker):
+        target = self._agreed(worker.target, CAP_SECONDS)
+        if target and target.revision != worker.definition.revision and node.facts.deadline_at is None:
+            faults = [one for one in self.storm.active if one.kind is Kind.BROKEN_VERSION]
+            lives = [one.detail for one in faults if one.target == target.name]
+            is_broken = self.storm.suffer(Kind.BROKEN_VERSION, node.name, target.name) and max(lives) <= 1
+            require(not is_broken, "retired without a replacement", node.name)
+
+    def _check_floor(self, target, worker, demand):
+        """The floor may also be kept in slots, by fewer and larger workers."""
+        serving = self._serving(target.name)
+        slots_needed = max(demand.need.slots, demand.keep.slots)
+        outdated = [one for one in serving if one.definition.revision != target.revision]
+        workers, slots = self._at_start.get(target.name, (len(outdated), slots_of(outdated)))
+        needed = slots_needed * len(serving) // slots_of(serving)
+        workers, slots = (
+            min(workers, needed, target.max_machines_running or math.inf),
+            min(slots, slots_needed),
+        )
+        self._at_start[target.name] = workers, slots
+        left = [one for one in serving if one is not worker]
+        holds = len(left) >= floor_of(workers) or slots_of(left) >= floor_of(slots)
+        require(holds, "below the floor", f"{target.name} has {len(left)} of {workers} workers")
+
+    def look(self):
+        """Check that lowered caps have been reached."""
+        for target in filter(None, (self._agreed(name, CAP_SECONDS) for name in self.storm.targets)):
+            serving = self._serving(target.name)
+            uses = {
+                "max_machines_running": len(serving),
+                "max_processors_running": sum(one.processors for one in serving),
+                "max_machines_per_factory": max(
+                    len(self._serving(target.name, [one])) for one in self.storm.up()
+                ),
+            }
+            for option, use in uses.items():
+                cap = getattr(target, option) or math.inf
+                require(use <= cap, "cap not reached", f"{target.name} has {use}; {option} is {cap}")
