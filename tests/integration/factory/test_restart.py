@@ -113,6 +113,22 @@ def test_a_broken_script_stops_the_replacing_until_it_is_put_back(make_space, sc
     until(lambda: not problems(space), PATIENCE_SECONDS, "the warning ends")
 
 
+def test_a_size_without_room_keeps_the_old_worker_and_is_reported(make_space, fragment):
+    filler = '[targets.mail]\ntarget_share = 1\ncommand = "/bin/sleep 900"\nmax_machines_running = 1\n'
+    space = make_space(1)
+    old, first = started(space), space.member(1)
+    space.settings("mail", filler)
+    until(lambda: len(running(first)) == 2, PATIENCE_SECONDS, "the other target runs")
+    (host,) = first.space().factories
+    space.settings("fragment", f"{fragment}min_processors = {host.processors_total}\n")
+    until(lambda: any(one.code == "rollout.no-room" for one in problems(space)), PATIENCE_SECONDS, "health")
+    with pytest.raises(CommandError) as stopped:
+        wait_for_rollout(first.client(), timeout=PATIENCE_SECONDS)
+    assert stopped.value.problem.code == "rollout.no-room"
+    assert first.client().why("shop").why.rollout.lacks_room
+    assert old.keys() <= workers(space).keys()
+
+
 def test_a_secret_that_was_changed_while_the_factory_was_stopped_replaces_its_workers(make_space, fragment):
     space = make_space(1)
     old = started(space)

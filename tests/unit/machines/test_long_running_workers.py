@@ -1,4 +1,4 @@
-"""Workers that stay: when the engine is told to signal them, what may kill them, and how they end."""
+"""Long-running workers: when the engine is told to signal them, what may kill them, and how they end."""
 
 import math
 
@@ -51,6 +51,16 @@ async def test_other_machines_get_no_signal(harness):
         await harness.started(manager)
         manager.ask_to_leave(ASK)
         assert (await _states_after(harness, manager, 1), harness.engine.asked) == (["running"], [])
+
+
+async def test_a_machine_that_has_become_a_worker_gets_its_signal_also_from_the_next_factory(harness):
+    async with harness.running() as manager:
+        await harness.started(manager)
+        manager.ask_to_leave(replace(ASK, by_signal=True))
+        await until(lambda: harness.engine.asked)
+    async with harness.running() as manager:
+        await until(lambda: len(harness.engine.asked) == 2)
+        assert manager.live()[0].leave_reason == ASK.reason
 
 
 async def test_only_the_deadline_of_the_host_ends_one_that_outlives_its_own(harness):
