@@ -18,6 +18,7 @@ class Site:
     def __init__(self, monkeypatch, hosts, processors, options, payload, **others):
         self.run, self.crash_seconds = Run(hosts, processors, {"app": (options, payload), **others}), 2
         self.nodes, self.clock, self.fewest, self.most = self.run.nodes, self.run.clock, 1000, 0
+        self.retry_seconds = 20
         self.bad_host, start = None, Node._start_machine
         monkeypatch.setattr(Node, "_start_machine", lambda node, order: self._start(start, node, order))
         self.deploy(OLD)
@@ -25,7 +26,7 @@ class Site:
 
     def _start(self, start, node, order):
         if (revision := order.target.revision) in {MISSING, PULLED}:
-            event = MachineNotMade(order.uuid, "no image", 20, is_failure=revision == MISSING)
+            event = MachineNotMade(order.uuid, "no image", self.retry_seconds, is_failure=revision == MISSING)
             self.clock.after(1, node.tell, event)
             return
         start(node, order)

@@ -1,8 +1,9 @@
 """Whatever the admin deploys, a target keeps its floor of long-running workers and reaches its caps."""
 
 import pytest
-from tests.simulation.deployed_site import BROKEN, BUSY, MISSING, NEW, NO_JOBS, OLD, STAYS, Site
 
+from tests.simulation.deployed_site import BROKEN, BUSY, MISSING, NEW, NO_JOBS, OLD, PULLED, STAYS, Site
+from tests.simulation.workers import ASKS
 from vacnet.agent.events import HostChanged, HostFacts
 
 pytestmark = pytest.mark.medium
@@ -75,6 +76,38 @@ def test_a_rollout_goes_on_after_half_of_its_workers_are_lost_to_something_else(
     assert site.watch(600) == [NEW] * 6
 
 
+def test_the_last_idle_worker_does_not_vacate_for_an_untried_version(monkeypatch):
+    site = Site(monkeypatch, 1, 4, STAYS, BUSY)
+    site.deploy(BROKEN, min_processors=4, max_processors=4)
+    empty_the_queue(site)
+    assert site.watch(400) == [OLD] * 4
+
+
+@pytest.mark.parametrize("option", ["max_machines_running", "max_machines_per_factory"])
+def test_no_worker_vacates_while_leaving_ones_still_fill_the_cap(monkeypatch, option):
+    site = Site(monkeypatch, 1, 4, STAYS, "jobs = [[0, 9]]\nwork_seconds = 9000")
+    site.deploy(NEW, **{option: 1})
+    assert site.watch(100) == [OLD]
+
+
+def test_a_host_that_pulls_the_image_is_no_lack_of_room(monkeypatch):
+    site = Site(monkeypatch, 2, 4, STAYS, "jobs = [[0.06, 4]]\nwork_seconds = 9000\ncounts_running = true")
+    site.nodes[1].tell(HostChanged(HostFacts(draining="repair")))
+    site.watch(100)
+    site.nodes[1].tell(HostChanged(HostFacts()))
+    site.retry_seconds = 120
+    site.deploy(PULLED, **DOUBLE)
+    site.watch(100)
+    assert not site.lacks_room
+
+
+def test_larger_spare_machines_start_in_the_room_that_small_ones_vacate(monkeypatch):
+    site = Site(monkeypatch, 1, 4, f"target_share = 1\n{ASKS}spare_machines = 4", NO_JOBS)
+    site.deploy(NEW, **DOUBLE)
+    assert site.watch(400) == [NEW] * 2
+    assert site.fewest > 0
+
+
 # --- workers that cannot be replaced ------------------------------------------------------------------------
 
 
@@ -88,6 +121,14 @@ def test_a_broken_version_with_more_slots_dismisses_no_busy_worker(monkeypatch, 
     site.watch(200)
     assert site.fewest == 4
     assert site.run.status("app").jobs_unproven == 4
+
+
+def test_a_version_with_more_slots_that_crashes_after_its_trial_costs_a_quarter(monkeypatch):
+    site = Site(monkeypatch, 1, 8, STAYS + "jobs_per_processor = 1", FOUR_LONG_JOBS)
+    site.crash_seconds = 60
+    site.deploy(BROKEN, jobs_per_processor=4)
+    site.watch(300)
+    assert site.fewest == 3
 
 
 def test_more_slots_for_new_workers_do_not_make_busy_ones_look_idle(monkeypatch):
@@ -172,6 +213,17 @@ def test_workers_that_exit_with_an_error_after_some_jobs_are_replaced_at_once(mo
     site.deploy(BROKEN)
     site.run.until(600)
     assert site.run.jobs_started("app") > 0.7 * hosts * 4 * (600 - 216)
+
+
+def test_a_version_whose_workers_exit_after_some_jobs_as_before_is_not_stopped(monkeypatch):
+    site = Site(monkeypatch, 1, 4, STAYS, "jobs = [[0.06, 100000]]\nwork_seconds = 1\nboot_seconds = 1")
+    site.crash_seconds = 15
+    site.deploy(BROKEN)
+    site.watch(100)
+    site.deploy(BROKEN + b" too")
+    for _ in range(60):
+        site.watch(1)
+        assert not site.is_stopped
 
 
 def test_a_host_whose_workers_crash_while_those_of_others_run_jobs_is_paused(monkeypatch):

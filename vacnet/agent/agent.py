@@ -162,7 +162,7 @@ class Agent:
             case events.MachineEnded() if machine.unfinished:
                 outcome = space.source.judge_end(machine, event.outcome, space.others, now)
                 local.end(machine, outcome, event.lived_seconds, now)
-                rollout.note_end(machine, event.outcome, now)
+                rollout.note_end(machine, outcome, now, ran_jobs=outcome.blame is not event.outcome.blame)
                 code = event.outcome.wire_code
                 self.activity.add_end(local.target.name, self.settings.factory, code, now)
             case events.MachineNotMade():

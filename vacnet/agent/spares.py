@@ -130,7 +130,10 @@ class Spares(msgspec.Struct):
         shares = sum(one.definition.target_share for one in self.capacity.targets.values() if one.has_share)
         own = self.space_capacity * target.definition.target_share / shares
         left = deficit(target.name, [one.contender() for one in (target, *with_work)], self.space_capacity)
-        return math.floor(min(own / work - target.demand.spare, left / work) + ROUNDING)
+        spare, status = float(target.demand.spare), target.space.status
+        if target.space.replacement.is_active and status.workers:  # outdated ones may have another size
+            spare *= status.worker_processors / status.workers / size
+        return math.floor(min(own / work - spare, left / work) + ROUNDING)
 
     # --- stopping ---------------------------------------------------------------------------------------
 

@@ -23,6 +23,7 @@ class Replacement(msgspec.Struct, frozen=True):
     outdated: int = 0
     outdated_serving: int = 0
     on_trial: int = 0
+    """Without those that wait for their image, and so have no slots yet."""
     at_start: int = 0
     passed: int = 0
     failed: int = 0
@@ -36,7 +37,7 @@ class Replacement(msgspec.Struct, frozen=True):
         return Replacement(
             outdated=self.outdated + sum([row.outdated for row in rows]),
             outdated_serving=self.outdated_serving + sum(map(_outdated_serving, rows)),
-            on_trial=self.on_trial + sum([row.on_trial for row in rows]),
+            on_trial=self.on_trial + sum([min(row.on_trial, row.slots_on_trial) for row in rows]),
             at_start=self.at_start + sum([row.at_start for row in rows]),
             passed=self.passed + sum([row.passed for row in rows]),
             failed=self.failed + sum([row.failed for row in rows]),

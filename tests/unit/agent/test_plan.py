@@ -77,7 +77,7 @@ def test_a_new_version_is_tried_beside_idle_outdated_workers(vacated):
 
 
 def test_workers_on_trial_make_no_outdated_one_surplus():
-    assert leavers(plan_for(10, outdated=9, current=3, on_trial=2)) == {OUTDATED: 2}
+    assert leavers(plan_for(10, outdated=9, current=3, on_trial=2, has_lasted=True)) == {OUTDATED: 2}
 
 
 def test_the_floor_comes_from_the_workers_at_the_start():

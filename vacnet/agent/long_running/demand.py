@@ -116,7 +116,7 @@ class LongRunningDemand(DemandSource):
                 local.jobs.served += machine.jobs
 
     def read_status(self, add_up: Callable[[], TargetStatus], replacement: Replacement, now: float) -> None:
-        """Follow the workers of the space, and the queue's answer if it is new."""
+        """Adopt earlier machines, then follow the space's workers, and the queue's answer if it is new."""
         self._adopt_earlier_machines()
         status = add_up()
         local, slots = self.local, status.jobs_unproven

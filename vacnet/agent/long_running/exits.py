@@ -29,11 +29,10 @@ def has_worked(
         return False
     if machine.proved_at is not None:
         return True
-    has_sound_worker = any(
-        one.is_serving and one.created_at < now - LASTING_SECONDS for one in local.unfinished()
-    )
+    workers = [one for one in local.unfinished() if one.is_serving]
+    are_most_sound = 2 * sum(one.created_at < now - LASTING_SECONDS for one in workers) >= len(workers)
     has_sound_host = any(one.live and one.row.proven_running and not one.row.doubted for one in others)
-    return not (has_sound_worker or has_sound_host)  # which may have taken all of the jobs
+    return not (are_most_sound or has_sound_host)  # which may have taken all of the jobs
 
 
 def has_ended_well(local: LocalTarget, taken_at: float) -> bool:

@@ -101,7 +101,9 @@ class Leaving(msgspec.Struct):
         if is_trying and target.status.needs_probe:
             return False
         check = StartCheck(target, self.capacity, self.now)
-        has_failed = is_trying and (local.back_off.count or local.not_made_seconds)
+        has_failed = is_trying and (
+            local.back_off.count or local.not_made_seconds or local.self_check.failed_jobs.count
+        )
         if not (has_failed or any(CONSTRAINTS[rule](check) for rule in CANNOT_CREATE)):
             return True
         return any(one.live and not one.row.doubted for one in target.space.others())

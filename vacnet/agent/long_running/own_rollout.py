@@ -80,6 +80,8 @@ class OwnRollout(msgspec.Struct):
     _lasts_at: float = math.inf
     """When the first successor that passed is `LASTING_SECONDS` old."""
     _failures: list[Failure] = msgspec.field(default_factory=list)
+    _usual_exit_at: float = -math.inf
+    """When a worker that was no successor last exited with an error after some jobs."""
     _fails_anyway: bool = False
     """Whether machines failed here while none was being replaced, and none has worked since."""
 
@@ -216,19 +218,22 @@ class OwnRollout(msgspec.Struct):
         if self._failures and not self.is_active and machine.created_at > self._failures[-1].at:
             self.forget_failures()
 
-    def note_end(self, machine: OwnMachine, outcome: Outcome, now: float) -> None:
-        """Count a machine that has ended, if it was a successor."""
+    def note_end(self, machine: OwnMachine, outcome: Outcome, now: float, *, ran_jobs: bool) -> None:
+        """Count a machine that has ended, if it was a successor. `ran_jobs` is known only for errors."""
         was_on_trial = self._on_trial.pop(machine.uuid, None) is not None
         is_error, is_asked = outcome.kind is Kind.ERROR, machine.leave_by is not None or outcome.stopped
         if machine.leave_by is not None and machine.created_at >= self._began_at:
             self._lower_floor(1)
+        if ran_jobs and (self.is_outdated(machine) or not (was_on_trial or self.is_active or self._failures)):
+            self._usual_exit_at = now
         if is_asked or not self._is_current(machine):
             return
-        if machine.end_kind in {EndKind.OK, EndKind.EMPTIED}:
+        exits_as_usual = ran_jobs and now < self._usual_exit_at + LASTING_SECONDS
+        if machine.end_kind in {EndKind.OK, EndKind.EMPTIED} or (exits_as_usual and was_on_trial):
             self._note_work(machine, was_on_trial=was_on_trial)
         elif not (was_on_trial or self.is_active):
             self._fails_anyway |= is_error and self.has_run is not False
-        elif (is_error or was_on_trial) and not self._fails_anyway:
+        elif (is_error or was_on_trial) and not (self._fails_anyway or exits_as_usual):
             self._failures = [*self._failures, Failure(now, is_error)][-FAILURES_KEPT:]
             self._passed = max(0, self._passed - (not was_on_trial))
 
@@ -243,10 +248,13 @@ class OwnRollout(msgspec.Struct):
         outdated = [one for one in machines if self.is_outdated(one)]
         on_trial = [one for one in machines if self._is_on_trial(one, now)]
         failed = len(self._failures) + (now < self.not_made_until)
+        awaits_image = (
+            self.is_active and not self._fails_anyway and self.not_made_until <= now < local.not_made_until
+        )
         return Rollout(
             restarts=local.restarts,
             outdated=len(outdated),
-            on_trial=len(on_trial),
+            on_trial=len(on_trial) + awaits_image,
             passed=self._passed,
             failed=failed,
             slots_outdated=sum(one.jobs for one in outdated),

@@ -5,7 +5,8 @@ host's part. A worker has one *slot* for each job that it runs at once. Workers 
 reasons that applies, and then the plan is made again:
 
 1. **The cap.** Those above it leave, whatever the jobs need.
-2. **The need.** Those that are surplus leave, unless they could not be replaced.
+2. **The need.** Those that are surplus leave, unless they could not be replaced. Until a new version has
+   *lasted* two minutes, at most a quarter of the workers leave for it.
 3. **Room.** During a rollout, new workers start on top of the need. When they have passed their trial,
    outdated ones are surplus. If there is no room on top, outdated ones *vacate* theirs first: a batch at a
    time, and never below the *floor*.
@@ -15,8 +16,8 @@ Some cases, in which each worker has one slot:
 - 12 are busy, and the cap is lowered to 3. Then 9 leave.
 - 12 are outdated and needed. 1 starts, and none is surplus. If there is no room, 1 vacates.
 - 12 are outdated, 1 is on trial, and the need falls to 0. None leaves, because the new version may be broken.
-- 9 are outdated, 3 have passed, 2 are on trial, and 10 are needed. Those on trial do not count yet, so 2
-  outdated ones leave.
+- 9 are outdated, 3 new ones have lasted, 2 are on trial, and 10 are needed. Those on trial do not count yet,
+  so 2 outdated ones leave.
 - There were 12, and each new worker takes the room of two. The floor is 9. When 8 outdated and 2 new ones are
   left, only 1 may vacate. That is too little room, so the rollout waits, and health says so.
 """
@@ -94,31 +95,43 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 def plan(census: Census, wanted: Wanted | None, limits: Limits, rollout: Replacement) -> Plan:
     """Return what a target's workers should do. `wanted` is None while the queue does not answer."""
     cap = _cap(census, limits)
+    # A worker that is leaving still counts towards the cap, because it still has its connections.
+    below_cap = (limits.workers or math.inf) - census.workers - census.leaving
     irreplaceable = _irreplaceable(census, limits, rollout)
-    leave, vacate = over_cap(census, cap, rollout), NOBODY
-    if wanted is None:  # one worker keeps the jobs going
-        missing = 0 if census.slots else 1
-    else:
-        kept = wanted.most
-        if Group.OUTDATED in irreplaceable:  # a new worker is tried beside them, even if no job waits
-            kept = max(kept, census.outdated.slots + rollout.slots_vacated)
-        replacements = slots_to_replace(census.slots, kept, limits.slots_each, rollout)
-        missing = max(wanted.least - census.slots, replacements)
-        if not leave:
-            leave = surplus(census, wanted.most, rollout, irreplaceable)
+    missing = _slots_missing(census, wanted, limits, rollout, irreplaceable)
+    leave, vacate, has_shrunk = over_cap(census, cap, rollout), NOBODY, False
+    if wanted is not None and not leave:
+        leave = surplus(census, wanted.most, rollout, irreplaceable)
+        if census.outdated and rollout.passed and not (rollout.has_lasted or rollout.is_stopped):
+            leave = _first_quarter(leave, census, rollout)
+        else:
+            has_shrunk = census.workers_for(wanted.most) < rollout.at_start
+        if below_cap >= 0:
             vacate = may_vacate(census, floor(census, wanted.most, cap, rollout), limits.slots_each, rollout)
-    start = math.ceil(missing / limits.slots_each)
-    if limits.workers:  # a worker that is leaving still counts, because it still has its connections
-        start = max(0, min(start, limits.workers - census.workers - census.leaving))
     return Plan(
         slots_missing=missing,
-        start=start,
+        start=int(max(0, min(math.ceil(missing / limits.slots_each), below_cap))),
         leave=leave,
         vacate=vacate,
         irreplaceable=irreplaceable,
         retires_old=wanted is not None and limits.can_start and not rollout.is_active,
-        has_shrunk=wanted is not None and census.workers_for(wanted.most) < rollout.at_start,
+        has_shrunk=has_shrunk,
     )
+
+
+def _slots_missing(
+    census: Census,
+    wanted: Wanted | None,
+    limits: Limits,
+    rollout: Replacement,
+    irreplaceable: frozenset[Group],
+) -> int:
+    if wanted is None:  # one worker keeps the jobs going
+        return 0 if census.slots else 1
+    kept = wanted.most
+    if Group.OUTDATED in irreplaceable:  # a new worker is tried beside them, even if no job waits
+        kept = max(kept, census.outdated.slots + rollout.slots_vacated)
+    return max(wanted.least - census.slots, slots_to_replace(census.slots, kept, limits.slots_each, rollout))
 
 
 # --- 1. the cap ---------------------------------------------------------------------------------------------
@@ -177,10 +190,28 @@ def _cuts(census: Census, order: Iterable[Group], excess: Size, why: Why) -> Ite
 
 
 def floor(census: Census, slots_needed: int, cap: float, rollout: Replacement) -> int:
-    """Return how many workers a rollout keeps, not counting those on trial."""
+    """Return how many workers a rollout keeps, not counting those on trial.
+
+    `own_rollout` lowers `at_start` by the workers that leave for other reasons, such as a drain.
+    """
     at_start = max(rollout.at_start, census.proven)  # the target may have grown since
-    workers = int(min(census.workers_for(slots_needed), cap, at_start))
+    kept = _three_quarters(int(min(census.workers_for(slots_needed), cap, at_start)))
+    is_untried = not rollout.passed
+    return max(1, kept) if is_untried and at_start > 1 else kept  # the need may return before the admin does
+
+
+def _three_quarters(workers: int) -> int:
     return max(0, workers - max(1, int(FLOOR_LOSS_PART * workers)))
+
+
+def _first_quarter(cuts: Iterable[Cut], census: Census, rollout: Replacement) -> tuple[Cut, ...]:
+    """Limit the surplus until a new worker has lasted two minutes, because it may yet crash."""
+    earlier = census.proven - rollout.passed
+    allowed = earlier - _three_quarters(max(rollout.at_start, earlier))
+    outdated = (cut for cut in cuts if cut.group is Group.OUTDATED and allowed > 0)
+    return tuple(
+        Cut(cut.group, Size(min(allowed, cut.size.workers), cut.size.slots), cut.why) for cut in outdated
+    )
 
 
 def may_vacate(census: Census, workers_kept: int, slots_each: int, rollout: Replacement) -> Size:

@@ -51,6 +51,7 @@ class Replacing(msgspec.Struct):
         """Note whether this host could make room for a missing successor, and whether any host can."""
         own, now = self.target.rollout, self.now
         is_full = allowed.slots > 0 and lacks_only_room(StartCheck(self.target, self.capacity, now))
+        is_full = is_full and self.capacity.left_by_cap(self.target, now) >= 0  # leavers may exceed the cap
         first = next(self._groups(), []) if is_full else []
         own.can_vacate = 0 < len(first) <= allowed.workers
         own.waits_since = min(own.waits_since, now) if own.can_vacate else math.inf
@@ -66,7 +67,9 @@ class Replacing(msgspec.Struct):
             return True
         if status.candidates or status.processors_awaited or self.target.awaited.processors:
             return True
-        return any(one.row.rollout.can_vacate for one in space.totals.rollouts.values())
+        return any(
+            one.row.rollout.can_vacate or one.row.rollout.on_trial for one in space.totals.rollouts.values()
+        )
 
     def _groups(self) -> Iterator[list[OwnMachine]]:
         target = self.target

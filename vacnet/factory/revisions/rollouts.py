@@ -135,8 +135,8 @@ def _no_room(target: ScheduledTarget, now: float) -> Problem | None:
         "ones can spare"
     )
     remedy = (
-        "add room, make the machines smaller, or roll back with `vacnet config push --undo`; to give up all "
-        f"old machines at once, run `vacnet target hold {name} --space`, and then release the hold"
+        "add room, make the machines smaller, lower max_machines_running, or roll back with `vacnet config "
+        f"push --undo`; to give up all old machines, run `vacnet target hold {name} --space` and release it"
     )
     return TargetProblem("rollout.no-room", text, remedy, target=name)
 
