@@ -18,6 +18,7 @@ UNITS = ("usr/lib/systemd/system/vacnet.service", "usr/lib/systemd/system/vacnet
 FOR_SHUTDOWN = (
     "usr/lib/systemd/system/vacnet-shutdown.service",
     "usr/lib/systemd/system/libpod-.scope.d/10-vacnet.conf",
+    "etc/containers/containers.conf.d/10-vacnet.conf",
 )
 
 pytestmark = [

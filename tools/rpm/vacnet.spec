@@ -21,6 +21,7 @@ mv %{buildroot}/usr/share/zsh/vendor-completions/_vacnet %{buildroot}/usr/share/
 %defattr(-, root, root)
 # Settings, key and record belong to no package: they stay when it is removed.
 %dir /etc/vacnet
+%config(noreplace) /etc/containers/containers.conf.d/10-vacnet.conf
 /usr/bin/vacnet
 /usr/lib/vacnet
 /usr/lib/systemd/system/vacnet.service

@@ -227,6 +227,7 @@ def run(
     log: Literal["people", "json"] = "people",
     check: Annotated[bool, Parameter(negative="")] = False,
     at_shutdown: Annotated[bool, Parameter(negative="")] = False,
+    at_docker_stop: Annotated[bool, Parameter(negative="")] = False,
 ) -> int:
     """Run the factory (vacnet's daemon) on this host. Workers keep running when it stops.
 
@@ -238,7 +239,13 @@ def run(
         log: Format of the log on stderr: `people` is plain text, and `json` is for programs.
         check: Only check the settings, keys and peers. The exit code is 78 if they have errors.
         at_shutdown: For systemd: if the host is shutting down, stop all workers and wait for them; then exit.
+        at_docker_stop: For systemd: before Docker stops, wait for workers that are exiting; run no factory.
     """
+    if at_docker_stop:
+        from vacnet.cli.docker_stop import delay_docker_stop  # late: it loads Docker's library
+
+        delay_docker_stop(config)
+        return Exit.OK
     with _without_unused_imports():
         from vacnet.factory.daemon import serve  # late: no other command needs the daemon
         from vacnet.factory.settings import RunOptions

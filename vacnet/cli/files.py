@@ -22,6 +22,7 @@ PARTS = {
     "vacnet-cloud.service": "the systemd unit of a factory for an OpenStack project",
     "vacnet-shutdown.service": "the systemd unit that lets workers finish their jobs at a shutdown",
     "systemd": "drop-in files that keep systemd from cutting the grace period of containers short",
+    "containers": "a drop-in file that keeps Podman's service available for a shutdown",
     "vacnet.toml": "example settings, with an explanation of each line",
     "peers.toml": "an example peer list",
     "pipe.schema.json": "a JSON Schema for pipes",
@@ -40,6 +41,7 @@ _SHORT_NAMES = {"tasks.py": "examples/celery/tasks.py"}
 SCENARIOS = "scenarios"
 INSTALL_SHUTDOWN_UNIT = "vacnet files vacnet-shutdown.service >/etc/systemd/system/vacnet-shutdown.service"
 INSTALL_DROP_INS = "vacnet files systemd --directory /etc"
+INSTALL_PODMAN_DROP_IN = "vacnet files containers --directory /etc"
 _PROGRAM_IN_UNITS = "/usr/local/bin/vacnet"
 _WRAPPERS = {"/usr/lib/vacnet/environment/bin/vacnet": "/usr/bin/vacnet"}
 """The deb and the rpm start the program through a script."""
@@ -96,9 +98,10 @@ def _find(name: str, known: Collection[str]) -> str:
 
 
 def _read(path: Path) -> str:
-    """Return the text of a file; a unit starts this installation's program."""
+    """Return the text of a file; a unit or its drop-in starts this installation's program."""
     text = path.read_text(encoding="utf-8")
-    return text.replace(_PROGRAM_IN_UNITS, _program_for_unit()) if path.suffix == ".service" else text
+    is_unit = path.suffix == ".service" or path.parent.name.endswith(".service.d")
+    return text.replace(_PROGRAM_IN_UNITS, _program_for_unit()) if is_unit else text
 
 
 def _program_for_unit() -> str:

@@ -121,10 +121,40 @@ def test_a_drained_host_finishes_its_jobs_and_keeps_its_drain(host):
     wait_until_both(host, "begun")
 
 
-def test_a_job_in_podman_finishes_during_a_reboot(host):
-    """This comes last, because the host stays with Podman."""
-    host.shell("sh /srv/reboot/use-podman")
-    wait_until_both(host, "begun")
-    begin_reboot(host)
+@pytest.mark.parametrize("command", ["restart docker", "stop vacnet docker"])
+def test_a_worker_that_is_exiting_finishes_its_job_when_docker_stops(host, command):
+    host.shell("vacnet drain --reason upgrade --until-reboot")
+    wait_until_both(host, "signalled")
+    dockerd = host.shell("systemctl show --value --property=MainPID docker").strip()
+    container = host.shell("docker ps --quiet").strip()
+    host.shell(f"systemctl --no-block {command}")
+    has_stopped = f"test ! -e /proc/{dockerd}"
+    host.wait_for(f"{has_stopped} || journalctl --boot --identifier=vacnet | grep {container}", "")
+    (host.root / NOTES / "finish").touch()
+    host.wait_for(has_stopped, "")
+    host.run("systemctl reboot")  # so that the next test has new workers
     finish_jobs(host)
     assert workers_that(host, "finished") == WORKERS
+
+
+@pytest.fixture
+def podman_host(host):
+    """Tests that use this come last, because the host stays with Podman."""
+    host.shell("test -e /etc/vacnet/conf.d/podman.toml || sh /srv/reboot/use-podman")
+    wait_until_both(host, "begun")
+    return host
+
+
+@pytest.mark.parametrize(
+    "before",
+    [
+        pytest.param("true", id="running factory"),
+        # Nothing shows that Podman's service will stay; by default, it exits after five seconds.
+        pytest.param("systemctl stop vacnet; sleep 15", id="stopped factory"),
+    ],
+)
+def test_a_job_in_podman_finishes_during_a_reboot(podman_host, before):
+    podman_host.shell(before)
+    begin_reboot(podman_host)
+    finish_jobs(podman_host)
+    assert workers_that(podman_host, "finished") == WORKERS

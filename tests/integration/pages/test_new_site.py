@@ -66,6 +66,7 @@ def set_up_from_a_clone(hosts):
     copy_application(hosts)
     follow(hosts, "install.md", "Install from a clone", "Start the first host")
     hosts.second.shell("cd /etc/systemd/system; rm vacnet*.service */10-vacnet.conf")  # the push adds them
+    hosts.second.shell("rm /etc/containers/*/10-vacnet.conf")
     submit(hosts.first)
     follow(hosts, "own-worker.md")
     hosts.first.shell(answered("vacnet peers add vac02.example.org\nvacnet config push"))
@@ -94,6 +95,7 @@ def test_a_worker_outlives_an_upgrade_from_a_clone(hosts):
     machine, factory = set_up_from_a_clone(hosts), hosts.second.shell(process)
     for host in hosts.all:
         host.shell("systemctl is-active vacnet-shutdown && ls /etc/systemd/system/*/10-vacnet.conf")
+        host.shell("ls /etc/containers/*/10-vacnet.conf")
     follow(hosts, "upgrade.md", "From a clone")
     assert hosts.second.shell(process) != factory
     assert machine in running(hosts.second)

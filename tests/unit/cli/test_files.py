@@ -176,6 +176,12 @@ def test_a_unit_starts_the_link_by_which_vacnet_was_started(tmp_path, unit, fold
     assert (tmp_path / unit).read_text() == printed
 
 
+def test_the_drop_in_for_docker_starts_this_installation():
+    vacnet = Path(sys.executable).with_name("vacnet")
+    command = [vacnet, "files", "systemd/system/docker.service.d/10-vacnet.conf"]
+    assert f"\nExecStop=-{vacnet} run" in subprocess.check_output(command, encoding="utf-8")
+
+
 def test_without_a_program_a_unit_is_printed_as_it_is(program):
     assert program("files", "vacnet.service").stdout == (FOLDER / "vacnet.service").read_text()
 

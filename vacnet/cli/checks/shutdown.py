@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from vacnet.cli.files import FOLDER, INSTALL_DROP_INS, INSTALL_SHUTDOWN_UNIT
+from vacnet.cli.files import FOLDER, INSTALL_DROP_INS, INSTALL_PODMAN_DROP_IN, INSTALL_SHUTDOWN_UNIT
 from vacnet.config.model import Model
 from vacnet.config.site import Settings
 from vacnet.console.doctor import good, warning
 from vacnet.console.health import Finding
+from vacnet.drivers.docker.client import is_podman
 from vacnet.factory.systemd import unit_property
 from vacnet.paths import exists
 
 UNIT = "vacnet-shutdown.service"
+PODMAN_DROP_IN = "etc/containers/containers.conf.d/10-vacnet.conf"
 FORCED_AFTER_MINUTES = 30
 """systemd's default `JobTimeoutSec` of a reboot and a power-off."""
 _LOSS = "so at a shutdown, workers may lose their broker, network or engine before their jobs are finished"
@@ -47,6 +49,13 @@ def _check_drop_ins(settings: Settings, root: Path) -> Iterator[Finding]:
             "systemd lacks vacnet's drop-in files for Docker and Podman, so it may kill containers during "
             "their grace period",
             f"as root, run `{INSTALL_DROP_INS}` and `systemctl daemon-reload`",
+        )
+    if is_podman(settings.docker.socket.removeprefix("unix://")) and not exists(root / PODMAN_DROP_IN):
+        yield warning(
+            "shutdown.podman-exits",
+            f"/{PODMAN_DROP_IN} is missing, so workers in Podman lose their jobs if the host shuts down "
+            "while the factory is stopped",
+            f"as root, run `{INSTALL_PODMAN_DROP_IN}` and `systemctl try-restart podman`",
         )
 
 

@@ -11,7 +11,7 @@ from cyclopts import Parameter
 
 from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, write_or_keep
 from vacnet.cli.errors import CommandError, UsageError
-from vacnet.cli.files import INSTALL_DROP_INS, INSTALL_SHUTDOWN_UNIT
+from vacnet.cli.files import INSTALL_DROP_INS, INSTALL_PODMAN_DROP_IN, INSTALL_SHUTDOWN_UNIT
 from vacnet.cli.key import new_key_line
 from vacnet.cli.load_config import PEERS_NAME, or_sudo, read_key_file, shell_path
 from vacnet.cli.output import print_json
@@ -180,6 +180,7 @@ def _unit_commands() -> str:
         f"  vacnet files {UNIT} >{UNIT_DIRECTORIES[0]}/{UNIT}\n"
         f"  {INSTALL_SHUTDOWN_UNIT}\n"
         f"  {INSTALL_DROP_INS}\n"
+        f"  {INSTALL_PODMAN_DROP_IN}\n"
         "  systemctl daemon-reload\n  "
     )
 

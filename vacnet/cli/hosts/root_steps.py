@@ -129,6 +129,7 @@ start() {
     # Older releases do not have these files.
     if ! has_unit vacnet-shutdown.service && vacnet files vacnet-shutdown.service >/dev/null 2>&1; then
         vacnet files systemd --directory /etc >/dev/null
+        vacnet files containers --directory /etc >/dev/null
         add_unit vacnet-shutdown.service
     fi
     systemctl daemon-reload

@@ -176,10 +176,10 @@ def _explain_error(number: int, path: str, message: str) -> Problem:
                 "this host",
                 "install one of them, or run container targets only on other hosts",
             )
-        if not _is_podman(path):
+        if not is_podman(path):
             text = f"Docker's socket {path} does not exist, because this host has Podman instead"
             return Problem("docker.only-podman", text, _use_own_podman())
-    arguments = _ENABLE_PODMAN if _is_podman(path) else "start docker"
+    arguments = _ENABLE_PODMAN if is_podman(path) else "start docker"
     start = f"start the engine with {_service_command('systemctl', arguments, _socket_owner(path))}"
     if number == errno.ENOENT:
         remedy = f"{start}, or correct the socket setting in [runtimes.docker] and restart the factory"
@@ -196,7 +196,7 @@ def _no_permission(path: str) -> Problem:
         "if the factory runs as this user, add the user to the group that owns the socket "
         f"(`usermod -aG docker {user}`), and restart the factory"
     )
-    if _is_podman(path):
+    if is_podman(path):
         remedy = f"a factory run by {user} needs {user}'s own Podman: {_use_own_podman()}"
     return Problem("docker.permission", f"user {user} lacks permission to use {path}", remedy)
 
@@ -212,7 +212,7 @@ _ENABLE_PODMAN = "enable --now podman.socket"
 _USER_SOCKET = re.compile(r"/run/user/(\d+)/")
 
 
-def _is_podman(path: str) -> bool:
+def is_podman(path: str) -> bool:
     """Return True if a socket is Podman's. The package `podman-docker` links Docker's path to it."""
     return "podman" in os.path.realpath(path)
 
@@ -236,7 +236,7 @@ def _user_name(uid: int) -> str:
 
 
 def _see_log(path: str) -> str:
-    unit = "podman" if _is_podman(path) else "docker"
+    unit = "podman" if is_podman(path) else "docker"
     return f"see the engine's log ({_service_command('journalctl', f'-u {unit}', _socket_owner(path))})"
 
 

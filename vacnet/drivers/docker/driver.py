@@ -33,7 +33,7 @@ from vacnet.drivers.docker.client import (
     DockerTimeouts,
 )
 from vacnet.drivers.docker.create import ONE_SIGNAL_LABEL, TMP_BINDS
-from vacnet.drivers.docker.leaving import ContainerLeaving
+from vacnet.drivers.docker.leaving import ContainerLeaving, read_signalled, write_signalled
 from vacnet.drivers.docker.logs import ConsoleLogs, CopyError
 from vacnet.drivers.docker.monitor import Monitor, Observations, is_layer_hidden
 from vacnet.drivers.docker.pull import ImagePulls
@@ -181,6 +181,9 @@ class DockerDriver(EngineDriver[Container]):
             self._begin_leaving(container)
         else:
             await self._signal(container, container.stop_signal)
+            home = self._machines / container.machine_id
+            if not await asyncio.to_thread(read_signalled, home):  # a stop of Docker looks for this note
+                await asyncio.to_thread(write_signalled, home, {container.id: 0.0})
         return await self._has_ended(container, grace_seconds)
 
     async def _kill(self, container: Container) -> None:

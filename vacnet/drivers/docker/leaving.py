@@ -78,8 +78,13 @@ class ContainerLeaving:
     def _note(self, done: dict[str, float]) -> None:
         if done != self._done:
             self._done = dict(done)
-            with suppress(OSError):  # a full disk must not keep workers from leaving
-                write_atomically(self._home / SIGNALLED, msgspec.json.encode(done), 0o600)
+            write_signalled(self._home, done)
+
+
+def write_signalled(home: Path, done: dict[str, float]) -> None:
+    """Note what is sent to the container of the machine with this directory."""
+    with suppress(OSError):  # a full disk must not keep workers from leaving
+        write_atomically(home / SIGNALLED, msgspec.json.encode(done), 0o600)
 
 
 def read_signalled(home: Path) -> dict[str, float]:
