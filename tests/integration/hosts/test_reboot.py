@@ -132,7 +132,21 @@ def test_a_worker_that_is_exiting_finishes_its_job_when_docker_stops(host, comma
     host.wait_for(f"{has_stopped} || journalctl --boot --identifier=vacnet | grep {container}", "")
     (host.root / NOTES / "finish").touch()
     host.wait_for(has_stopped, "")
+    host.shell("systemctl start docker")
     host.run("systemctl reboot")  # so that the next test has new workers
+    finish_jobs(host)
+    assert workers_that(host, "finished") == WORKERS
+
+
+def test_a_worker_that_docker_is_stopping_finishes_its_job_despite_a_drain(host):
+    host.shell("systemctl --no-block restart docker")
+    until(lambda: workers_that(host, "signalled"), SECONDS, "Docker has sent its signal")
+    host.shell("vacnet drain --reason upgrade --until-reboot")
+    wait_until_both(host, "signalled")
+    host.wait_for("vacnet machines", "leaving")
+    (host.root / NOTES / "finish").touch()
+    host.shell("systemctl start docker")  # waits for the restart
+    host.run("systemctl reboot")
     finish_jobs(host)
     assert workers_that(host, "finished") == WORKERS
 

@@ -51,7 +51,7 @@ from vacnet.drivers.docker.status import (
 )
 from vacnet.drivers.engine import PAUSED, EngineDriver, Stuck
 from vacnet.drivers.host import CVMFS
-from vacnet.drivers.process.leaving import POLL_SECONDS
+from vacnet.drivers.process.leaving import POLL_SECONDS, signal_number
 from vacnet.machines import directory
 from vacnet.machines.driver import MachineStatus, UnavailableError, Usage
 from vacnet.machines.spec import Spec
@@ -169,17 +169,23 @@ class DockerDriver(EngineDriver[Container]):
         while (current := self._objects.get(container.machine_id)) and current.running:
             with self._failures.tolerate(f"signal {container.machine_id}"):
                 try:
-                    await self._client.ask(partial(leaving.advance, container=current))
+                    if not self._is_being_stopped(current):
+                        await self._client.ask(partial(leaving.advance, container=current))
                 except RefusalError as refusal:
                     if refusal.code not in {NO_SUCH, CONFLICT}:  # it has just ended
                         raise
             # Less and less often, because a job can take hours.
             await asyncio.sleep(min(POLL_SECONDS * (1 + time.monotonic() - began), self.ask_again_seconds))
 
+    def _is_being_stopped(self, container: Container) -> bool:
+        """Whether the engine has signalled it and is waiting, so that ours would be a second signal."""
+        signalled = self._monitor.of(container.machine_id).foreign_signal_wall
+        return signalled is not None and abs(time.time() - signalled) < container.stop_timeout_seconds
+
     async def _ask_to_end(self, container: Container, grace_seconds: float) -> bool:
         if ONE_SIGNAL_LABEL in container.labels:
             self._begin_leaving(container)
-        else:
+        elif not self._is_being_stopped(container):
             await self._signal(container, container.stop_signal)
             home = self._machines / container.machine_id
             if not await asyncio.to_thread(read_signalled, home):  # a stop of Docker looks for this note
@@ -347,7 +353,8 @@ class DockerDriver(EngineDriver[Container]):
             observed = self._monitor.of(event.machine_id)
             observed.oom_event, observed.oom_wall = True, event.at_wall
         elif event.action == "kill" and event.container not in self._signalled:
-            if event.signal in _END_SIGNALS:
+            is_stop_signal = machine is not None and event.signal == str(signal_number(machine.stop_signal))
+            if is_stop_signal or event.signal in _END_SIGNALS:
                 self._monitor.of(event.machine_id).foreign_signal_wall = event.at_wall
         elif event.action in {"die", "destroy"}:
             self._wake(event.container)
