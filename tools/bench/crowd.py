@@ -15,7 +15,6 @@ from collections.abc import Callable
 from itertools import takewhile
 from random import Random
 
-from vacnet.factory.udp import SO_RCVBUFFORCE
 from vacnet.gossip import replication
 from vacnet.gossip.anti_entropy import AntiEntropy, Pulls, entry_of, pack_hashes
 from vacnet.gossip.constants import (
@@ -45,6 +44,7 @@ from vacnet.gossip.packed import pack
 from vacnet.gossip.rows import BackoffWindow, FactoryRow, TargetRow
 from vacnet.gossip.security import Header, KeyRing
 from vacnet.gossip.table import Member
+from vacnet.host.udp_socket import SO_RCVBUFFORCE
 
 EPOCH = 1_000_000_000
 CHANGES_PER_SECOND = 0.01

@@ -20,10 +20,10 @@ from vacnet.agent.agent import Agent
 from vacnet.factory import factory as wiring
 from vacnet.factory.daemon import run_factory
 from vacnet.factory.host import boot_seconds
-from vacnet.factory.settings import RunOptions
 from vacnet.gossip.broadcast import is_urgent
 from vacnet.gossip.core import FactoryLive, GossipEvent, RowsChanged
 from vacnet.gossip.rows import TargetRow
+from vacnet.host.settings import RunOptions
 
 FILE = "gossip-trace"
 

@@ -19,12 +19,13 @@ from vacnet.cli import accounting, config, gossip, key, logs, pipe
 from vacnet.cli import health as cli_health
 from vacnet.cli import peers as cli_peers
 from vacnet.cli.checks import support
-from vacnet.cli.hosts import drain, rotate
+from vacnet.cli.hosts import drain
 from vacnet.cli.push import report as push_report
 from vacnet.config import file_problems, show
 from vacnet.console import doctor, peers
 from vacnet.decide import placement, shares
 from vacnet.simulate import result
+from vacnet.site import rotate
 
 SOURCES = (
     answers,

@@ -29,8 +29,8 @@ from vacnet import __version__
 from vacnet.config.site import Settings
 from vacnet.drivers.process import processes, system_calls
 from vacnet.factory.drivers import AnyDriver, Drivers
-from vacnet.factory.settings import RunOptions, find, read
 from vacnet.fetch.fetcher import Fetcher
+from vacnet.host.settings import RunOptions, find, read
 from vacnet.machines.driver import UnavailableError
 
 CHECKOUT = Path(__file__).parents[2]

@@ -21,6 +21,7 @@ from vacnet.accounting import apel, auditor
 from vacnet.api.history import AccountedMachine, AccountingOwner
 from vacnet.config.sections import AccountingFormat
 from vacnet.config.site import Settings
+from vacnet.disk import sync
 from vacnet.paths import exists
 from vacnet.problems import Problem
 
@@ -81,9 +82,8 @@ def write(directory: Path, name: str, text: str) -> None:
     descriptor = os.open(directory / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, FILE_MODE)
     with os.fdopen(descriptor, "w", encoding="utf-8") as file:
         file.write(text)
-        file.flush()
-        os.fsync(file.fileno())
-    _sync_directory(directory)
+    sync(directory / name)
+    sync(directory)
 
 
 def publish(waiting: Path, place: Path) -> None:
@@ -95,14 +95,5 @@ def publish(waiting: Path, place: Path) -> None:
         place.parent.mkdir(exist_ok=True)
         with suppress(FileNotFoundError):
             waiting.rename(place)
-            _sync_directory(place.parent)
-            _sync_directory(waiting.parent.parent)  # the spool directory, in which that directory may be new
-
-
-def _sync_directory(directory: Path) -> None:
-    """Make sure that the changes to a directory are on disk."""
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+            sync(place.parent)
+            sync(waiting.parent.parent)  # the spool directory, in which that directory may be new

@@ -12,7 +12,8 @@ import http.client
 import math
 import os
 import socket
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http import HTTPStatus
 from pathlib import Path
@@ -394,3 +395,24 @@ def _who_may_use(path: Path) -> tuple[str, str]:
         )
     remedy = f"use sudo, or run `usermod -aG {group} USER` as root, then log in again"
     return f"root and the {group} group can", remedy
+
+
+POLL_SECONDS = 1.0
+_Polled = TypeVar("_Polled")
+
+
+def poll(question: Callable[[], _Polled], timeout_seconds: float | None) -> Iterator[_Polled | ClientError]:
+    """Ask every second until the timeout. Yield each answer, or the error if no factory answers."""
+    end = None if timeout_seconds is None else time.monotonic() + timeout_seconds
+    while True:
+        answer: _Polled | ClientError
+        try:
+            answer = question()
+        except ClientError as error:
+            if error.exit_code not in {Exit.NO_DAEMON, Exit.TOO_SLOW}:
+                raise
+            answer = error
+        yield answer
+        if end is not None and time.monotonic() >= end:
+            return
+        time.sleep(POLL_SECONDS if end is None else max(0.0, min(POLL_SECONDS, end - time.monotonic())))

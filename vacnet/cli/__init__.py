@@ -27,7 +27,7 @@ from vacnet.exits import Exit
 from vacnet.paths import is_file
 
 if TYPE_CHECKING:
-    from vacnet.cli.errors import CommandError
+    from vacnet.command_errors import CommandError
     from vacnet.problems import Problem
 
 MONITORING_COMMAND = "health"
@@ -71,7 +71,7 @@ def _check_reason_is_one_word(arguments: Sequence[str]) -> None:
         return
     after = arguments[arguments.index("--reason") + 2 :]
     if after and not after[0].startswith("-"):
-        from vacnet.cli.errors import UsageError  # late: only failures need it
+        from vacnet.command_errors import UsageError  # late: only failures need it
 
         remedy = "put a multi-word reason in quotes, and hosts before --reason"
         raise UsageError("usage.invalid", f"unexpected argument {after[0]!r}", remedy)
@@ -110,7 +110,7 @@ def _discard_stdout() -> None:
 def _as_command_error(error: BaseException) -> CommandError | None:
     """Return any error as the problem to print with its exit code, or None if it is a bug in vacnet."""
     from vacnet.api.client import ClientError
-    from vacnet.cli.errors import CommandError, UsageError  # late: only failures need them
+    from vacnet.command_errors import CommandError, UsageError  # late: only failures need them
 
     match error:
         case CommandError() | ClientError():
@@ -129,7 +129,7 @@ def _as_command_error(error: BaseException) -> CommandError | None:
 
 
 def _explain_os_error(error: OSError) -> Problem:
-    from vacnet.cli.load_config import missing_file, or_sudo  # late: only failures need them
+    from vacnet.host.load_config import missing_file, or_sudo  # late: only failures need them
     from vacnet.problems import Problem
 
     name = str(error.filename or error)

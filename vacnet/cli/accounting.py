@@ -29,10 +29,11 @@ from vacnet.api.client import Client, ClientError
 from vacnet.api.history import AccountedMachine, AccountingOwner
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, TARGET, FactoryOptions
-from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.history import ANSWER_SECONDS, check_targets
+from vacnet.command_errors import CommandError, UsageError
 from vacnet.config.sections import AccountingFormat
 from vacnet.console.accounting import accounting_view, report_warnings, space_accounting_view
+from vacnet.console.status_line import WaitingLine
 from vacnet.quantities import plural
 
 SumBy = Literal["target", "group", "month", "machine"]
@@ -103,7 +104,7 @@ def accounting(
     begin = output.time_option("--since", since or "30d")
     end = output.time_option("--until", until) if until else time.time()
     client = output.client_for(options, ANSWER_SECONDS)
-    with output.WaitingLine("adding up resource usage"):
+    with WaitingLine("adding up resource usage"):
         owner, machines = _machines(client, begin, end, target)
     if format in RECORD_FORMATS:
         _write_records({owner: machines}, AccountingFormat(format), spool)
@@ -189,7 +190,7 @@ def _of_space(
 ) -> None:
     client = output.client_for(options, ANSWER_SECONDS)
     machines: MachinesByOwner = {}
-    with output.WaitingLine("querying all factories") as waiting:
+    with WaitingLine("querying all factories") as waiting:
         answer = client.space_accounting(*period, months=by == "month")
         known = {one.target for one in answer.usage} | {one.target for one in answer.promises}
         check_targets(targets, known, client)
@@ -215,7 +216,7 @@ def _warn(report: SpaceAccounted) -> None:
 
 
 def _space_machines(
-    client: Client, answer: SpaceAccounting, period: tuple[int, int], waiting: output.WaitingLine
+    client: Client, answer: SpaceAccounting, period: tuple[int, int], waiting: WaitingLine
 ) -> tuple[SpaceAccounting, MachinesByOwner]:
     """Read the machines of the factories in `answer`; return it with the sums of exactly these, and them."""
     _check_room(sum(answer.counted.values()))

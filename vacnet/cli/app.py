@@ -248,7 +248,7 @@ def run(
         return Exit.OK
     with _without_unused_imports():
         from vacnet.factory.daemon import serve  # late: no other command needs the daemon
-        from vacnet.factory.settings import RunOptions
+        from vacnet.host.settings import RunOptions
 
     options = RunOptions(
         config=config, state_directory=state_directory, log=log, check=check, at_shutdown=at_shutdown

@@ -8,9 +8,9 @@ from contextlib import closing
 from functools import cache
 from typing import TypeVar
 
-from vacnet.cli.output import WaitingLine
 from vacnet.config.sections import GIB, OpenStackSettings
 from vacnet.config.vac.flavors import FlavorSize
+from vacnet.console.status_line import WaitingLine
 from vacnet.drivers.base import RefusalError
 from vacnet.drivers.openstack.cloud import Cloud
 from vacnet.drivers.openstack.flavors import GB, list_flavors

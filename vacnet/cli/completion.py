@@ -19,7 +19,7 @@ from cyclopts import App, Parameter
 from vacnet import __version__
 from vacnet.cli.app import COMMAND_EPILOGUE, EPILOGUE, HELP, build
 from vacnet.cli.connect import NameKind, live_names
-from vacnet.cli.errors import UsageError
+from vacnet.command_errors import UsageError
 from vacnet.exits import Exit
 
 if TYPE_CHECKING:

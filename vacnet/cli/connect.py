@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Literal, NoReturn
 
 from vacnet.api.client import Client, ClientError, default_socket
-from vacnet.cli.errors import CommandError
+from vacnet.command_errors import CommandError
 from vacnet.paths import exists
 
 NameKind = Literal["targets", "machines", "factories", "peers"]
@@ -20,7 +20,7 @@ def find_socket(socket: Path | None, config: Path | None) -> Path | None:
     """Return the control socket from --socket, VACNET_SOCKET or --config, in this order; None: the usual."""
     if socket or os.environ.get("VACNET_SOCKET") or (config is None and exists(default_socket())):
         return socket
-    from vacnet.cli.load_config import control_socket  # late: it reads the settings
+    from vacnet.host.load_config import control_socket  # late: it reads the settings
 
     try:
         return control_socket(config)

@@ -14,13 +14,13 @@ from pathlib import Path
 
 from docker.errors import DockerException
 
-from vacnet.cli.errors import CommandError
-from vacnet.cli.load_config import load_config
+from vacnet.command_errors import CommandError
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import FACTORY_LABEL
 from vacnet.drivers.docker.api import Api, Json
 from vacnet.drivers.docker.client import DockerTimeouts, is_podman, json_object
 from vacnet.drivers.docker.leaving import read_signalled
+from vacnet.host.load_config import load_config
 from vacnet.machines.spec import JOBOUTPUTS
 
 POLL_SECONDS = 0.5

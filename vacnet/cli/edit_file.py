@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from vacnet.cli.errors import CommandError
+from vacnet.command_errors import CommandError
 from vacnet.config.text import decode_text
 from vacnet.paths import exists, is_dir
 

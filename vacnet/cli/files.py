@@ -9,7 +9,7 @@ from pathlib import Path
 
 import vacnet
 from vacnet.cli.edit_file import MODE_READABLE, write_or_keep
-from vacnet.cli.errors import CommandError, suggest
+from vacnet.command_errors import CommandError, suggest
 from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
 from vacnet.paths import exists, is_dir, is_file

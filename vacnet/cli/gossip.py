@@ -16,12 +16,12 @@ from vacnet import __version__
 from vacnet.api.answers import SpaceState
 from vacnet.cli import output
 from vacnet.cli.app import DEFAULT_OUTPUT, LOCAL, FactoryOptions, OutputOptions, group
-from vacnet.cli.errors import CommandError
-from vacnet.cli.load_config import load_config, read_named_keys, shell_path
+from vacnet.command_errors import CommandError
 from vacnet.console.space import space_view
 from vacnet.factory.past.recording_format import RecordingError, Replay, entries
 from vacnet.factory.past.recording_format import replay as replay_entries
 from vacnet.gossip.security import key_id
+from vacnet.host.load_config import load_config, read_named_keys, shell_path
 from vacnet.quantities import plural
 from vacnet.view.space import view_of
 

@@ -27,8 +27,8 @@ from vacnet.api.conditions import (
     Status,
 )
 from vacnet.cli.app import LOCAL, FactoryOptions
-from vacnet.cli.errors import UsageError
 from vacnet.cli.output import client_for, print_json
+from vacnet.command_errors import UsageError
 from vacnet.console import health as console_health
 from vacnet.console.health import Assessment, Thresholds, unanswered
 from vacnet.exits import Exit

@@ -14,9 +14,10 @@ from vacnet.api.client import Client, ClientError
 from vacnet.api.timeline import OTHERS, Point, Timeline
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, TARGET, FactoryOptions
-from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.lists import space_history, unknown_target
+from vacnet.command_errors import CommandError, UsageError
 from vacnet.console.history import HOUR, history_view
+from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
 
 By = Literal["target", "hour", "day", "outcome", "code", "kind", "factory"]
@@ -88,7 +89,7 @@ def _count(
 ) -> None:
     begin, end = period
     client = output.client_for(options, ANSWER_SECONDS)
-    with output.WaitingLine("counting ended machines"):
+    with WaitingLine("counting ended machines"):
         if space or by == "factory":
             counted = space_history(client, begin, end, by, json=options.json)
         else:
@@ -157,7 +158,7 @@ def _plot(
     points = (
         svg.POINTS if file or options.json else min(svg.POINTS, cells.points_for(printed.width_of(console)))
     )
-    with output.WaitingLine("reading the timeline"):
+    with WaitingLine("reading the timeline"):
         space, timeline = client.space(), _timeline(client, period, points)
     palette = colours.palette_of(space.targets, timeline, colours.depth_of(console))
     if targets:

@@ -18,10 +18,9 @@ from cyclopts import Parameter
 
 from vacnet.cli.app import DEFAULT_OUTPUT, LOCAL, FactoryOptions, OutputOptions, group
 from vacnet.cli.edit_file import MODE_SECRET, edit, write_new
-from vacnet.cli.errors import CommandError
 from vacnet.cli.key_encryption import check_switch, unencrypted_keys
-from vacnet.cli.load_config import join_problems, key_file, read_key_file, shell_path
 from vacnet.cli.output import ask_if_running, print_json, print_message, print_result, print_table
+from vacnet.command_errors import CommandError
 from vacnet.config.file_problems import EditError, FileProblem
 from vacnet.config.key_file import (
     FILE_BYTES_MAX,
@@ -37,6 +36,7 @@ from vacnet.config.toml import SourceFile
 from vacnet.console.peers import KeyList, ListedKey, keys_view, missing_key_warning
 from vacnet.exits import Exit
 from vacnet.gossip.security import cipher_problem, key_id
+from vacnet.host.load_config import join_problems, key_file, read_key_file, shell_path
 from vacnet.paths import exists
 
 

@@ -7,17 +7,13 @@ from collections.abc import Iterator, Sequence
 from vacnet.api.answers import Peers
 from vacnet.api.client import ClientError
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.errors import CommandError
 from vacnet.cli.output import client_for
+from vacnet.command_errors import CommandError
 from vacnet.config.key_file import ENCRYPTED_SINCE, Key, is_encrypting
 from vacnet.console.model import summarize_names
 from vacnet.gossip.security import key_id
 from vacnet.problems import Problem
-
-
-def runs_old_release(peers: Peers) -> bool:
-    """Return whether the factory that gave this answer cannot encrypt, whatever is installed on its host."""
-    return any(key.encrypts is None for key in peers.keys)
+from vacnet.site.releases import is_older, runs_old_release
 
 
 def check_switch(keys: Sequence[Key], new: Key, options: FactoryOptions) -> None:
@@ -31,8 +27,6 @@ def check_switch(keys: Sequence[Key], new: Key, options: FactoryOptions) -> None
             "create an encrypted key with `vacnet key new --encrypt`, or use --force to turn encryption off"
         )
         raise CommandError("keys.ends-encryption", text, remedy)
-    from vacnet.cli.hosts.package import is_older  # late: it imports the readers of archives
-
     anyway = f"if all hosts have vacnet {ENCRYPTED_SINCE} or newer, use --force"
     try:
         peers = client_for(options).peers()

@@ -17,12 +17,13 @@ from vacnet.api.client import Client, ClientError
 from vacnet.api.space import FactoryState
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, NO_PEERS, TARGET, FactoryOptions, RemoteOptions
-from vacnet.cli.errors import CommandError, UsageError, suggest, suggest_similar
 from vacnet.cli.hosts.reach import check_factory_name
+from vacnet.command_errors import CommandError, UsageError, suggest, suggest_similar
 from vacnet.config.text import PORT_DEFAULT, format_address, parse_address
 from vacnet.console.factories import by_name, factories_view
 from vacnet.console.machines import machines_view
 from vacnet.console.model import clean
+from vacnet.console.status_line import WaitingLine
 from vacnet.console.targets import targets_view
 from vacnet.exits import Exit
 from vacnet.gossip.liveness import Liveness
@@ -212,7 +213,7 @@ def machines(
     check_factory_name(factory)
     output.check_remote(remote)
     ended = ENDED_MAX if every else ended
-    with output.WaitingLine(f"querying {factory or 'the factory'}"):
+    with WaitingLine(f"querying {factory or 'the factory'}"):
         answer = _ask_for_machines(ended, factory, remote, options, space=space)
     if not space:
         _warn_if_truncated(answer, ended, is_remote=bool(factory or remote.peer))

@@ -16,16 +16,17 @@ import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from vacnet.api.client import Client, ClientError
+from vacnet.api.client import POLL_SECONDS, Client, ClientError
 from vacnet.api.history import EventState
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, MACHINE, TARGET, FactoryOptions
-from vacnet.cli.errors import CommandError, UsageError, suggest, suggest_similar
 from vacnet.cli.hosts.reach import client_of
 from vacnet.cli.lists import REMOTE_ANSWER_SECONDS
 from vacnet.cli.orders import check_machine_name
+from vacnet.command_errors import CommandError, UsageError, suggest, suggest_similar
 from vacnet.console.machines import event_line
 from vacnet.console.model import clean, summarize_names
+from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
 from vacnet.problems import Problem
 
@@ -115,7 +116,7 @@ def logs(
 def _factory_with(machine: str, not_here: ClientError, options: FactoryOptions) -> str:
     """Return the one other factory that has a machine; raise an error if there is none, or several."""
     try:
-        with output.WaitingLine(f"searching the other hosts for {clean(machine)}"):
+        with WaitingLine(f"searching the other hosts for {clean(machine)}"):
             found = output.client_for(options, REMOTE_ANSWER_SECONDS).factories_with(machine).factories
     except ClientError:  # this host's factory is an older release
         found = ()
@@ -248,7 +249,7 @@ def select_events(
             break
     yield from known if tail is None else known[max(0, len(known) - tail) :]
     while follow:
-        time.sleep(output.POLL_SECONDS)
+        time.sleep(POLL_SECONDS)
         for event in client.events(after=serial, limit=EVENTS_PER_PAGE).events:
             serial = event.serial
             if wanted.matches(event):

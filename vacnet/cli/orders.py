@@ -10,10 +10,10 @@ from cyclopts.validators import Number
 from vacnet.api.answers import HoldOrder, StopOrder
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, MACHINE, TARGET, FactoryOptions, group
-from vacnet.cli.errors import UsageError
 from vacnet.cli.hosts.reach import author, connected, route_to
 from vacnet.cli.lists import suggest_target
 from vacnet.cli.rollout import wait_for_rollout
+from vacnet.command_errors import UsageError
 from vacnet.console import orders, rollouts
 
 

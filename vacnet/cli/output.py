@@ -9,13 +9,11 @@ from __future__ import annotations
 import os
 import re
 import sys
-import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -25,13 +23,12 @@ from vacnet.api.client import Client, ClientError
 from vacnet.api.space import SpaceView
 from vacnet.cli.app import FactoryOptions, OutputOptions, RemoteOptions
 from vacnet.cli.connect import find_socket
-from vacnet.cli.errors import CommandError, UsageError
+from vacnet.command_errors import CommandError, UsageError
 from vacnet.console.bars import Inks
 from vacnet.console.model import View
-from vacnet.exits import Exit
+from vacnet.console.status_line import clear_status
 from vacnet.paths import exists
 from vacnet.problems import ProblemError
-from vacnet.quantities import duration
 
 _Answer = TypeVar("_Answer")
 
@@ -49,7 +46,7 @@ def client_for(options: FactoryOptions, timeout_seconds: float = ANSWER_SECONDS)
 
 
 def _warn_if_overridden(config: Path, socket: Path) -> None:
-    from vacnet.cli.load_config import control_socket  # late: it reads the settings
+    from vacnet.host.load_config import control_socket  # late: it reads the settings
 
     with suppress(CommandError):  # there are no settings at --config
         configured = control_socket(config)
@@ -88,26 +85,6 @@ def ask_if_running(
     except ClientError as error:
         print_message(f"vacnet: {without}: {error}")
         return None
-
-
-POLL_SECONDS = 1.0
-
-
-def poll(question: Callable[[], _Answer], timeout_seconds: float | None) -> Iterator[_Answer | ClientError]:
-    """Ask every second until the timeout. Yield each answer, or the error if no factory answers."""
-    end = None if timeout_seconds is None else time.monotonic() + timeout_seconds
-    while True:
-        answer: _Answer | ClientError
-        try:
-            answer = question()
-        except ClientError as error:
-            if error.exit_code not in {Exit.NO_DAEMON, Exit.TOO_SLOW}:
-                raise
-            answer = error
-        yield answer
-        if end is not None and time.monotonic() >= end:
-            return
-        time.sleep(POLL_SECONDS if end is None else max(0.0, min(POLL_SECONDS, end - time.monotonic())))
 
 
 # --- printing ---------------------------------------------------------------------------------------
@@ -157,101 +134,6 @@ def inks_for(state: SpaceState, options: FactoryOptions | OutputOptions) -> Inks
 def print_message(text: str) -> None:
     clear_status()
     print(text, file=sys.stderr)
-
-
-PATIENCE_SECONDS = 1.0
-REFRESH_SECONDS = 0.2
-CLEAR = "\r\x1b[K"
-COLUMNS = 79
-"""The longest status line: a line that wraps cannot be cleared."""
-
-
-def _write_status(text: str) -> None:
-    sys.stderr.write(text)
-    sys.stderr.flush()
-
-
-class WaitingLine:
-    """A status line that says what a slow command is waiting for; call it to change the text.
-
-    It is shown on stderr, and only if that is a terminal.
-    """
-
-    shown = False
-    """Whether a status line is on the screen."""
-
-    def __init__(self, text: str) -> None:
-        """Show `text` once the command has taken longer than `PATIENCE_SECONDS`."""
-        self._text = text
-        self._began = time.monotonic()
-        self._done = threading.Event()
-        self._thread: threading.Thread | None = None
-
-    def __call__(self, text: str) -> None:
-        """Change the text."""
-        self._text = text
-
-    def __enter__(self) -> Self:
-        """Start the clock."""
-        if sys.stderr.isatty():
-            self._thread = threading.Thread(target=self._show, daemon=True)
-            self._thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """Clear the status line."""
-        if self._thread is not None:
-            self._done.set()
-            self._thread.join()
-            clear_status()
-
-    def _show(self) -> None:
-        wait = PATIENCE_SECONDS
-        while not self._done.wait(wait):
-            line = f"{self._text}, {time.monotonic() - self._began:.0f} s"
-            WaitingLine.shown = True
-            _write_status(f"{CLEAR}{line[:COLUMNS]}")
-            wait = REFRESH_SECONDS
-
-
-def clear_status() -> None:
-    """Clear the status line of `WaitingLine`, if it is shown."""
-    if WaitingLine.shown:
-        WaitingLine.shown = False
-        _write_status(CLEAR)
-
-
-class SimulationProgress:
-    """Reports on stderr how far a simulation is: in a status line on a terminal, otherwise every 30 s."""
-
-    def __init__(self, runs: int = 1) -> None:
-        """Start the clock for a number of `runs`, one after another."""
-        self._runs, self._finished = runs, 0
-        self._terminal = sys.stderr.isatty()
-        self._interval_seconds = 0.2 if self._terminal else 30.0
-        self._began = time.monotonic()
-        self._due = self._began + (1.0 if self._terminal else 30.0)
-        self._shown = False
-
-    def __enter__(self) -> Self:
-        """Return itself; the first report comes later."""
-        return self
-
-    def __call__(self, part: float) -> None:
-        """Record how much of the current run is done (0 to 1), and report it if a report is due."""
-        now, whole = time.monotonic(), (self._finished + part) / self._runs
-        self._finished += part >= 1
-        if now < self._due or whole >= 1:
-            return
-        self._due, self._shown = now + self._interval_seconds, True
-        left = (now - self._began) * (1 - whole) / whole
-        line = f"simulated {whole:.0%}, about {duration(left)} left"
-        _write_status(f"{CLEAR}{line}" if self._terminal else f"vacnet: {line}\n")
-
-    def __exit__(self, *_: object) -> None:
-        """Clear the status line."""
-        if self._shown and self._terminal:
-            _write_status(CLEAR)
 
 
 # --- times that people type -------------------------------------------------------------------------

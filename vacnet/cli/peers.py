@@ -36,21 +36,22 @@ from vacnet.cli.app import (
     group,
 )
 from vacnet.cli.edit_file import edit
-from vacnet.cli.errors import CommandError, UsageError, suggest
-from vacnet.cli.load_config import load_config, peers_file, read_peers_file
 from vacnet.cli.remote import DATAGRAM_BYTES_MAX, access_for, address_family, resolve_peer
 from vacnet.cli.remove_host import STILL_RUNS, known_as, remove_if_away
+from vacnet.command_errors import CommandError, UsageError, suggest
 from vacnet.config.file_problems import EditError
 from vacnet.config.show import example_peers
 from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
 from vacnet.console.model import age
 from vacnet.console.peers import CheckedPeer, PeerCheck, check_view, listed_view, peers_view
+from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, Hello, Type, Welcome
 from vacnet.gossip.observer import ObserverSession
 from vacnet.gossip.security import Key, Rejected
 from vacnet.gossip.versions import VERSION_MAX, VERSION_MIN, common_version, mismatch_message
+from vacnet.host.load_config import load_config, peers_file, read_peers_file
 from vacnet.problems import Problem
 from vacnet.quantities import plural
 from vacnet.view.notices import NAME_CONFLICT_REMEDY
@@ -220,7 +221,7 @@ def check(*, remote: RemoteOptions = NO_PEERS, options: FactoryOptions = LOCAL) 
         remote: Peers to ask in place of those known, and what to ask them with.
         options: Whom to ask for the factories met, and how to print.
     """
-    with output.WaitingLine("checking the peers"):
+    with WaitingLine("checking the peers"):
         checked = check_peers(remote, options)
     output.print_table(checked, check_view, options)
     if silent := sum(not one.answers for one in checked.peers):

@@ -14,9 +14,8 @@ from cyclopts import Parameter
 from vacnet import __version__
 from vacnet.cli import files
 from vacnet.cli.app import group
-from vacnet.cli.errors import CommandError
-from vacnet.cli.load_config import missing_file
 from vacnet.cli.output import print_json, print_message
+from vacnet.command_errors import CommandError
 from vacnet.config.model import Model, Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.settings import HostDefaults, read_settings
@@ -25,6 +24,7 @@ from vacnet.config.site import PipeSource, Settings
 from vacnet.config.toml import SourceFile
 from vacnet.drivers.local_addresses import host_of, is_local_host
 from vacnet.exits import Exit
+from vacnet.host.load_config import missing_file
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import exists
 from vacnet.problems import Problem

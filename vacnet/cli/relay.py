@@ -19,9 +19,9 @@ import msgspec
 from vacnet.api.client import CHUNK_BYTES, Client, ClientError
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.connect import find_socket
-from vacnet.cli.errors import CommandError
-from vacnet.cli.hosts.messages import DOCTOR, GREETING, LINE_BYTES_MAX, Reply, Request, Wanted
+from vacnet.command_errors import CommandError
 from vacnet.exits import Exit
+from vacnet.site.ssh.messages import DOCTOR, GREETING, LINE_BYTES_MAX, Reply, Request, Wanted
 
 OTHER_CONFIGS = Path("/etc"), "vacnet-*"
 """Where the manual puts the settings of a second factory."""
@@ -116,7 +116,7 @@ def _candidates(wanted: Wanted) -> Iterator[FactoryOptions]:
 
 
 def _name_in_settings(options: FactoryOptions) -> str:
-    from vacnet.cli.load_config import load_config  # late: only if the factory does not answer
+    from vacnet.host.load_config import load_config  # late: only if the factory does not answer
 
     with suppress(CommandError, OSError):
         if settings := load_config(options.config).draft:

@@ -23,14 +23,14 @@ from vacnet.api.answers import Machines, SpaceState
 from vacnet.api.client import ClientError
 from vacnet.api.positions import Positions
 from vacnet.cli.app import RemoteOptions
-from vacnet.cli.errors import CommandError
-from vacnet.cli.load_config import LoadedConfig, load_config, read_named_keys
 from vacnet.cli.output import space_state
+from vacnet.command_errors import CommandError
 from vacnet.config.text import ADDRESS_FORM, parse_address, resolver_problem
 from vacnet.exits import Exit
 from vacnet.gossip.messages import Address
 from vacnet.gossip.observer import Observer
 from vacnet.gossip.security import CipherError, Key, Role, make_key
+from vacnet.host.load_config import LoadedConfig, load_config, read_named_keys
 from vacnet.paths import exists
 from vacnet.problems import Problem
 from vacnet.view.space import ObserverView

@@ -8,8 +8,8 @@ from vacnet.api.answers import PeerState
 from vacnet.api.client import ClientError
 from vacnet.cli import output
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.hosts.reach import author
+from vacnet.command_errors import CommandError, UsageError
 from vacnet.gossip.liveness import Liveness
 
 STILL_RUNS = (

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import time
 
-from vacnet.api.client import Client, ClientError
+from vacnet.api.client import Client, ClientError, poll
 from vacnet.api.rollouts import SpaceRollout
 from vacnet.cli import output
-from vacnet.cli.errors import CommandError
+from vacnet.command_errors import CommandError
 from vacnet.console import rollouts
+from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
 
 FIRST_LINE_SECONDS = 10.0
@@ -30,8 +31,8 @@ def wait_for_rollout(client: Client, target: str = "", timeout: float | None = N
     """
     began, status, printed = time.monotonic(), "", ""
     print_at = began + FIRST_LINE_SECONDS
-    with output.WaitingLine("waiting") as show:
-        for answer in output.poll(lambda: client.rollout(target, time.monotonic() - began), timeout):
+    with WaitingLine("waiting") as show:
+        for answer in poll(lambda: client.rollout(target, time.monotonic() - began), timeout):
             if isinstance(answer, ClientError):
                 status = f"{answer}; trying again"
             elif problem := rollouts.failure(answer):

@@ -22,11 +22,10 @@ from vacnet.api.answers import SpaceState
 from vacnet.api.client import Client
 from vacnet.api.space import MachineState, TargetState
 from vacnet.cli.app import LOCAL, FactoryOptions
-from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import read_scenario_file
 from vacnet.cli.history import SvgFile
-from vacnet.cli.load_config import load_config
-from vacnet.cli.output import SimulationProgress, client_for, print_message, print_table
+from vacnet.cli.output import client_for, print_message, print_table
+from vacnet.command_errors import CommandError, UsageError
 from vacnet.config.model import Target
 from vacnet.config.site import Settings
 from vacnet.config.toml import SourceFile
@@ -35,8 +34,10 @@ from vacnet.console.plot.colours import depth_of, palette_for
 from vacnet.console.plot.printed import print_plot
 from vacnet.console.plot.svg import POINTS, plot_svg
 from vacnet.console.simulate import simulate_view
+from vacnet.console.status_line import SimulationProgress
 from vacnet.decide.backoff import WindowState
 from vacnet.exits import Exit
+from vacnet.host.load_config import load_config
 from vacnet.outcomes import Kind
 from vacnet.quantities import duration, plural
 from vacnet.simulate.result import RunLog, build_result, timeline_of_run

@@ -20,8 +20,8 @@ from vacnet.api.history import EventState
 from vacnet.api.rules import Decision
 from vacnet.api.space import MachineState
 from vacnet.api.timeline import Mark, Sample, Timeline, marks_between, point_of, timeline_of
-from vacnet.cli.errors import CommandError
 from vacnet.cli.output import space_state
+from vacnet.command_errors import CommandError
 from vacnet.exits import Exit
 from vacnet.machines.lifecycle import State
 from vacnet.problems import Problem

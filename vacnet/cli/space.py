@@ -22,16 +22,17 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from vacnet.api.answers import SpaceState
-from vacnet.api.client import ClientError
+from vacnet.api.client import ClientError, poll
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, NO_PEERS, FactoryOptions, RemoteOptions
-from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.hosts.drain import DRAIN_ANSWER_SECONDS
 from vacnet.cli.hosts.reach import author, connected, route_to
 from vacnet.cli.lists import space_source
+from vacnet.command_errors import CommandError, UsageError
 from vacnet.config.text import ADDRESS_FORM, parse_address, resolver_problem
 from vacnet.console.orders import Goal, progress
 from vacnet.console.space import space_view
+from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
 
 if TYPE_CHECKING:
@@ -129,8 +130,8 @@ def wait_for(ask: Callable[[], SpaceState], goal: Goal, timeout_seconds: float |
         ClientError: the factory did not answer the first question. Later questions are repeated.
     """
     state, printed = None, ""
-    with output.WaitingLine("waiting"):
-        for answer in output.poll(ask, timeout_seconds):
+    with WaitingLine("waiting"):
+        for answer in poll(ask, timeout_seconds):
             if isinstance(answer, ClientError):
                 if state is None:
                     raise answer

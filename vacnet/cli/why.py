@@ -12,9 +12,9 @@ from vacnet.api.client import Client, ClientError
 from vacnet.api.rules import Rule
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, TARGET, FactoryOptions
-from vacnet.cli.errors import UsageError
 from vacnet.cli.hosts.reach import check_factory_name
 from vacnet.cli.lists import REMOTE_ANSWER_SECONDS, suggest_target
+from vacnet.command_errors import UsageError
 from vacnet.console.machines import shown_message
 from vacnet.console.model import clean
 from vacnet.console.why import past, proof

@@ -30,9 +30,9 @@ import structlog
 from msgspec.structs import replace
 
 from vacnet.config.model import Model
+from vacnet.disk import write_atomically
 from vacnet.drivers.base import AwayError, FailureLog, Locks, RefusalError, find_pattern, start_failure
 from vacnet.machines import selinux
-from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import MachineStatus, StartFailedError, UnavailableError, Usage
 from vacnet.machines.lifecycle import PAUSE_SECONDS
 from vacnet.machines.spec import CONSOLE, Spec

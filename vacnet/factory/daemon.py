@@ -31,17 +31,17 @@ from vacnet.config.peers_file import Peer
 from vacnet.config.site import Settings
 from vacnet.drivers.process import system_calls
 from vacnet.factory import logs
-from vacnet.factory import settings as files
-from vacnet.factory.control.server import SocketFileError
 from vacnet.factory.factory import Factory, OnStep
-from vacnet.factory.health.checks import check_open_secret
 from vacnet.factory.host import boot_id, boot_seconds, tick
-from vacnet.factory.settings import Places, RunOptions
 from vacnet.factory.settings_events import SettingsEvents
 from vacnet.factory.shutdown import end_running_factory, is_host_shutting_down
 from vacnet.factory.systemd import is_service, notify_reloading, notify_systemd, take_variables
-from vacnet.factory.udp import ListenError
 from vacnet.gossip.security import cipher_problem
+from vacnet.host import settings as files
+from vacnet.host.checks import check_open_secret
+from vacnet.host.control_socket import SocketFileError
+from vacnet.host.settings import Places, RunOptions
+from vacnet.host.udp_socket import ListenError
 from vacnet.paths import exists
 from vacnet.problems import ProblemError
 from vacnet.record.disk_full import file_remedy

@@ -65,18 +65,20 @@ from vacnet.factory.repositories import Repositories
 from vacnet.factory.revisions.images import Images
 from vacnet.factory.revisions.rollouts import Rollouts
 from vacnet.factory.revisions.watch import Revisions
-from vacnet.factory.settings import NO_KEY, LoadedSettings, for_agent, overrides_in_force, waits_for_restart
+from vacnet.factory.settings import LAST_GOOD_SETTINGS, for_agent
 from vacnet.factory.shutdown import HostShutdown
 from vacnet.factory.site_commands.commands import SiteCommands
 from vacnet.factory.systemd import feed_watchdog
 from vacnet.factory.targets import TargetCatalog
-from vacnet.factory.udp import Endpoint, ListenError, watch_losses
+from vacnet.factory.udp import Endpoint, watch_losses
 from vacnet.factory.vacquery.server import VacResponder
 from vacnet.fetch.downtimes import Downtimes
 from vacnet.fetch.fetcher import Fetcher
 from vacnet.fetch.pipes import PipePoller
 from vacnet.fetch.user_data import UserDataSource
 from vacnet.gossip.messages import Address
+from vacnet.host.settings import NO_KEY, LoadedSettings, overrides_in_force, waits_for_restart
+from vacnet.host.udp_socket import ListenError
 from vacnet.machines.manager import MachineManager
 from vacnet.problems import Problem
 from vacnet.quantities import plural
@@ -90,9 +92,6 @@ CLOSE_SECONDS = 0.5
 KEEP_USAGE_SECONDS = 0.2
 """Time for saving what machines have used so far, which is one commit."""
 
-LAST_GOOD_SETTINGS = (
-    "the settings have errors, so no new machines will start; `vacnet config check` shows where"
-)
 
 OnStep = Callable[[str], None]
 

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import msgspec
 
-from vacnet.machines.directory import write_atomically
+from vacnet.disk import write_atomically
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import exists
 from vacnet.ports import REQUEST_BYTES, Connection

@@ -18,12 +18,12 @@ import msgspec
 from vacnet.agent.events import Notify
 from vacnet.config.text import clean
 from vacnet.factory.host import boot_seconds, tick
-from vacnet.factory.settings import Places
 from vacnet.fetch.fetcher import format_utc
 from vacnet.fetch.files import open_regular
-from vacnet.pushes import Push, read_push
+from vacnet.host.pushes import Push, read_push
+from vacnet.host.settings import Places
+from vacnet.host.shared_files import is_ignored, read_ownership, walk
 from vacnet.record.store import Record
-from vacnet.shared_files import is_ignored, read_ownership, walk
 from vacnet.tasks import in_own_thread
 
 RECORD_KEY = "settings files"

@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import ipaddress
 import math
 import socket
 import struct
@@ -34,7 +33,8 @@ from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import tick
 from vacnet.gossip.messages import Address
 from vacnet.gossip.table import HeartbeatInterval
-from vacnet.problems import Problem, ProblemError
+from vacnet.host.udp_socket import RECEIVE_BUFFER_BYTES, ListenError, bind
+from vacnet.problems import Problem
 from vacnet.quantities import plural
 
 DATAGRAMS_A_TURN = 64
@@ -43,45 +43,13 @@ BATCH_BEATS = 1 / 600
 arrive in that time, and 100 ms in a space of thousands, where it saves a fifth of the processor time."""
 DATAGRAM_BYTES_MAX = 2048
 """More than the allowed 1,228 bytes, so that datagrams that are too long are noticed."""
-RECEIVE_BUFFER_BYTES = 4 << 20
-"""Room for about 2,000 datagrams: what 1,000 factories send while the event loop stalls for two seconds."""
 SENDERS_KEPT = 4096
 """Enough for all peers of a large space, and some unknown senders."""
 
-# Not in Python's socket module: linux/in.h, linux/in6.h, asm-generic/socket.h, linux/sock_diag.h
-IP_MTU_DISCOVER = 10
-IPV6_MTU_DISCOVER = 23
-PMTUDISC_DO = 2
-SO_RCVBUFFORCE = 33
+# Not in Python's socket module: asm-generic/socket.h, linux/sock_diag.h
 SO_MEMINFO = 55
 MEMINFO_FIELDS = 9
 MEMINFO_DROPS = 8
-
-
-_BIND_PROBLEMS = {
-    errno.EADDRINUSE: (
-        "listen.in-use",
-        "another program is using the port; find it with `ss -ulpn` as root and stop it{or_port}",
-    ),
-    errno.EADDRNOTAVAIL: (
-        "listen.no-address",
-        "this host does not have that address; use one listed by `ip address`, or 0.0.0.0",
-    ),
-    errno.EACCES: (
-        "listen.no-permission",
-        "ports below 1024 are reserved for root; run the factory as root{or_port}",
-    ),
-    errno.EAFNOSUPPORT: ("listen.no-ipv6", "this host has no IPv6; use an IPv4 address, such as 0.0.0.0"),
-    errno.EINVAL: (
-        "listen.no-interface",
-        "a link-local address must include the interface, as in [fe80::1%eth0]:8885",
-    ),
-}
-"""Code and remedy, by errno."""
-
-
-class ListenError(ProblemError):
-    """A UDP address cannot be used."""
 
 
 class Endpoint:
@@ -226,60 +194,6 @@ def reply_address(address: tuple[Any, ...]) -> Address:
     except OSError:  # the interface has just gone
         zone = str(address[3])
     return f"{address[0]}%{zone}", address[1]
-
-
-def split_address(text: str) -> Address:
-    """Return ``(ip, port)`` of ``ip:port`` or ``[ip]:port``.
-
-    Raises:
-        ListenError: it is neither.
-    """
-    host, separator, port = text.rpartition(":")
-    host = host.removeprefix("[").removesuffix("]")
-    if not separator or not port.isdecimal() or int(port) > 0xFFFF:  # noqa: PLR2004 (the largest port)
-        why = f"{text!r} is not an address:port such as 0.0.0.0:8885 or [::]:8885"
-        raise ListenError("listen.invalid", why, "use a local address")
-    try:
-        ipaddress.ip_address(host.partition("%")[0])
-    except ValueError as error:
-        raise ListenError("listen.invalid", str(error), "use a local address") from error
-    return host, int(port)
-
-
-def bind(address: str, *, fixed_port: bool = False) -> socket.socket:
-    """Return a UDP socket that is bound to ``ip:port``, or raise `ListenError`."""
-    try:
-        return _open(*split_address(address))
-    except OSError as error:
-        code, remedy = _BIND_PROBLEMS.get(error.errno or 0, ("listen.failed", "choose another address"))
-        remedy = remedy.format(or_port="" if fixed_port else ", or choose another port")
-        raise ListenError(
-            code, f"cannot listen on UDP address {address} ({error.strerror})", remedy
-        ) from error
-
-
-def _open(host: str, port: int) -> socket.socket:
-    sock = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM)
-    try:
-        _prepare(sock)
-        sock.bind((host, port))
-    except OSError:
-        sock.close()
-        raise
-    return sock
-
-
-def _prepare(sock: socket.socket) -> None:
-    sock.settimeout(0)
-    if sock.family == socket.AF_INET6:
-        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        sock.setsockopt(socket.IPPROTO_IPV6, IPV6_MTU_DISCOVER, PMTUDISC_DO)
-    else:
-        sock.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, PMTUDISC_DO)
-    try:  # root may go beyond net.core.rmem_max, which is 208 KiB by default
-        sock.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
-    except PermissionError:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
 
 
 def _drop_count(source: socket.socket) -> int:

@@ -30,11 +30,11 @@ from aiohttp.abc import ResolveResult
 from msgspec.structs import replace
 
 from vacnet.config.sections import FetchSettings
+from vacnet.disk import UNFINISHED, write_atomically
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.local_addresses import is_local_host, local_refusal
 from vacnet.fetch import http
 from vacnet.fetch.http import Address, Content, Guard, Validators, WithdrawnError, parse_url, redact_url
-from vacnet.machines.directory import UNFINISHED, write_atomically
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import is_dir
 from vacnet.problems import Problem

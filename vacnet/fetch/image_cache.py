@@ -25,8 +25,8 @@ from typing import TypeVar
 
 import msgspec
 
+from vacnet.disk import sync, write_atomically
 from vacnet.fetch.http import Address, Validators
-from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import is_file
 from vacnet.quantities import size
@@ -191,19 +191,15 @@ class ImageCache:
             OSError: the disk is full or failing.
         """
         part = self.part_path(address)
+        sync(part)
         with part.open("rb") as file:
-            os.fsync(file.fileno())
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
         part.chmod(0o644)
         with self._lock:
             os.utime(part)
             part.replace(self.path(sha256))
         self._part_info_path(address).unlink(missing_ok=True)
-        descriptor = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync(self.directory)
         return sha256
 
     # --- disk space -----------------------------------------------------------------------------

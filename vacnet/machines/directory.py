@@ -15,13 +15,13 @@ import os
 import re
 import secrets
 import stat
-import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import chain
 from pathlib import Path
 
 from vacnet.config.model import Model, Proof
+from vacnet.disk import UNFINISHED, write_atomically
 from vacnet.machines import selinux
 from vacnet.machines.spec import (
     CREDENTIALS,
@@ -191,44 +191,12 @@ def read_spec(directory: Path) -> Spec | None:
     return None if body is None else decode_spec(body)
 
 
-UNFINISHED = ".unfinished"
-"""Suffix of files that are being written. Such a file is left behind if the factory is killed."""
-
-
 def remove_secrets(*files: Path) -> None:
     """Remove files, and then the copies of them that a killed factory was writing; raises `OSError`."""
     copies = (copy for file in files for copy in file.parent.glob(f".{file.name}.*{UNFINISHED}"))
     for path in chain(files, copies):
         with suppress(FileNotFoundError, NotADirectoryError):
             path.unlink()
-
-
-def write_atomically(
-    path: Path, data: bytes, mode: int, *, durable: bool = False, owner: tuple[int, int] | None = None
-) -> None:
-    """Replace a file so that readers see either the old or the new one, never a part.
-
-    With `durable`, the file survives a power failure. Files for the machine need not, because the machine
-    does not survive it either. Syncing thirty small files would take most of the time that a machine needs to
-    start.
-
-    Raises:
-        OSError: the disk is full or failing; the old file is unchanged.
-    """
-    descriptor, temporary = tempfile.mkstemp(prefix=f".{path.name}.", suffix=UNFINISHED, dir=path.parent)
-    try:
-        with open(descriptor, "wb") as file:  # noqa: PTH123 (a descriptor, not a path)
-            os.fchmod(descriptor, mode)
-            if owner is not None:
-                os.fchown(descriptor, *owner)
-            file.write(data)
-            file.flush()
-            if durable:
-                os.fsync(descriptor)
-        os.replace(temporary, path)  # noqa: PTH105 (a name from mkstemp)
-    except BaseException:
-        Path(temporary).unlink(missing_ok=True)
-        raise
 
 
 def _make_directory(directory: Path, mode: int) -> None:

@@ -14,7 +14,8 @@ from urllib.parse import urlsplit
 
 from vacnet.config.sections import MetadataSettings
 from vacnet.config.text import format_address, is_loopback, parse_address, parse_ip
-from vacnet.machines.directory import read_small, unfinished, write_atomically
+from vacnet.disk import write_atomically
+from vacnet.machines.directory import read_small, unfinished
 from vacnet.machines.driver import HTTP_PORT, UnavailableError
 from vacnet.machines.spec import Spec
 

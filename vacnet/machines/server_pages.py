@@ -21,7 +21,8 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from vacnet.machines.directory import remove_secrets, write_atomically
+from vacnet.disk import write_atomically
+from vacnet.machines.directory import remove_secrets
 from vacnet.machines.metadata_pages import BYTES, OK, Response, text
 from vacnet.machines.metadata_router import Request
 from vacnet.machines.spec import NEVER_ASKED

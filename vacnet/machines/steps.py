@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import MachineAdopted, MachineEnded, MachineNotMade, MachineProved, MachineStarted
 from vacnet.config.model import PROXY_OPTION
+from vacnet.disk import write_atomically
 from vacnet.machines import directory
 from vacnet.machines.driver import (
     DOWNLOADING,
@@ -235,7 +236,7 @@ class Steps:
         if started_at is not None and spec.leave and not spec.leave.waiting_target:
             due = b"%d" % math.ceil(started_at + spec.target.fizzle_seconds)
             with suppress(OSError):  # a full disk must not keep workers from leaving
-                await asyncio.to_thread(directory.write_atomically, spec.directory / HANDLER_DUE, due, 0o600)
+                await asyncio.to_thread(write_atomically, spec.directory / HANDLER_DUE, due, 0o600)
         await self.driver.ask_to_leave(self.machine.spec.id)
         self.machine.engine_asked = True
 

@@ -21,6 +21,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from vacnet.disk import sync
 from vacnet.machines.directory import JOB_STARTED, SHUTDOWN_MESSAGE
 from vacnet.machines.spec import EXIT, JOBOUTPUTS, REPORTS, Spec
 from vacnet.problems import ProblemError
@@ -161,11 +162,7 @@ class Outputs:
         with self._lock, _as_upload_error():
             self._check_room(name, incoming.stat().st_size)
             incoming.replace(path)
-            descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-            try:
-                os.fsync(descriptor)
-            finally:
-                os.close(descriptor)
+            sync(path.parent)
 
     def ended(self) -> None:
         """Count an upload as ended, whether it succeeded or not."""

@@ -7,8 +7,8 @@ from tests.integration.docker.test_docker_images import IMAGE, serve  # noqa: F4
 from tests.integration.factory.test_restart import PATIENCE_SECONDS, WORKER, problems, started, workers
 from tools.space import Space
 from tools.space.space import until
-from vacnet.cli.errors import CommandError
 from vacnet.cli.rollout import wait_for_rollout
+from vacnet.command_errors import CommandError
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("docker")]
 

@@ -8,7 +8,7 @@ from tests import wording
 from tests.integration.docker.conftest import put_image
 from tests.integration.docker.docker_site import Site, until
 from vacnet.cli.docker_stop import delay_docker_stop
-from vacnet.cli.errors import CommandError
+from vacnet.command_errors import CommandError
 from vacnet.drivers.docker.leaving import read_signalled
 
 NEVER_ENDS = "trap : TERM; while :; do sleep 0.1; done"

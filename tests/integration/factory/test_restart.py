@@ -12,8 +12,8 @@ from tests.integration.factory.test_drain import running, vacnet
 from tools.space.space import until
 from vacnet.api.client import ClientError
 from vacnet.api.conditions import Topic
-from vacnet.cli.errors import CommandError
 from vacnet.cli.rollout import wait_for_rollout
+from vacnet.command_errors import CommandError
 
 pytestmark = pytest.mark.slow
 

@@ -29,7 +29,7 @@ from vacnet.agent.events import AskToLeave, RestoredMachine
 from vacnet.factory import drivers, factory
 from vacnet.factory.daemon import run_factory
 from vacnet.factory.host import boot_seconds
-from vacnet.factory.settings import RunOptions
+from vacnet.host.settings import RunOptions
 from vacnet.machines import manager, reconcile
 from vacnet.machines import worker as workers
 from vacnet.machines.manager import MachineManager

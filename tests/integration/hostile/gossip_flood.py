@@ -20,7 +20,7 @@ from tests.integration.hostile.flooder import Flood, Sent
 from tools.bench import gossip_trace
 from tools.space import Member, Space
 from tools.space.space import until
-from vacnet.factory.udp import RECEIVE_BUFFER_BYTES
+from vacnet.host.udp_socket import RECEIVE_BUFFER_BYTES
 
 PER_SECOND = 50_000.0
 LINUX_BUFFER_BYTES = 212_992

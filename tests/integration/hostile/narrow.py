@@ -11,19 +11,19 @@ import sys
 from typing import Any
 
 from tools.bench import gossip_trace
-from vacnet.factory import udp
+from vacnet.host import udp_socket
 
 
 def main() -> int:
     """Run the factory of the settings named last on the command line."""
-    endpoint: Any = udp
-    prepare = endpoint._prepare
+    module: Any = udp_socket
+    prepare = module._prepare
 
     def narrow(made: socket.socket) -> None:
         prepare(made)
         made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, int(sys.argv[1]))
 
-    endpoint._prepare = narrow
+    module._prepare = narrow
     return gossip_trace.main()
 
 

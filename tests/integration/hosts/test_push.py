@@ -9,7 +9,7 @@ import pytest
 from tests.integration.hosts.site import FILLER, SECONDS, booted_site
 from tools.space.space import until
 from vacnet.exits import Exit
-from vacnet.pushes import read_push
+from vacnet.host.pushes import read_push
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("sshd")]
 
@@ -19,7 +19,7 @@ PUSH = ("vacnet", "config", "push", "--yes", "--json")
 KILLED_AT = """
 import os, signal, sys
 from vacnet.cli import main
-from vacnet.cli.push import destination
+from vacnet.site.push import destination
 
 ask, left = destination.Destination.ask, iter(range(int(sys.argv.pop(1)), -1000, -1))
 def ask_or_die(host, request):
@@ -104,6 +104,18 @@ def test_a_push_and_its_undo_reach_an_old_release_a_login_with_sudo_and_a_second
     told = [(one["by"], one["undo"], one["changed"]) for one in pushes_logged(strict)]
     changed = "conf.d/app.toml, files/app/run.sh"
     assert told == [(f"root@{first.name}", False, changed), (f"root@{double.name}", True, changed)]
+
+
+@pytest.mark.parametrize("old", [0, 1], ids=["from the older release", "to the older release"])
+def test_a_push_between_releases_is_applied_unless_it_renames_a_factory(site, old):
+    first, second, *_ = site.hosts
+    site.hosts[old].install("951e21c9")
+    set_version(first, 2)
+    assert push(first, second.name) == (Exit.OK, {})
+    assert version(second) == 2
+
+    first.write(f"{CONFIG}/conf.d/name.toml", f'[factory]\nname = "{first.name}"\n')
+    assert push(first, second.name) == (Exit.BAD_SETTINGS, {"wn02": "push.refused"})
 
 
 def test_an_option_that_an_old_release_lacks_stops_the_push_on_all_hosts(site):

@@ -11,15 +11,16 @@ from types import SimpleNamespace
 from tests import wording
 from vacnet.api.client import ClientError
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.hosts.site import Host
-from vacnet.cli.push import run, site_hosts
-from vacnet.cli.push.contents import Contents
-from vacnet.cli.push.far.end import FarEnd
-from vacnet.cli.push.far.messages import decode_request, encode
-from vacnet.cli.push.plan import Planner
-from vacnet.cli.push.steps import Steps
+from vacnet.cli.push import run
 from vacnet.exits import Exit
-from vacnet.pushes import read_push
+from vacnet.host.pushes import read_push
+from vacnet.site.hosts import Host
+from vacnet.site.push import site_hosts
+from vacnet.site.push.contents import Contents
+from vacnet.site.push.far.end import FarEnd
+from vacnet.site.push.far.messages import decode_request, encode
+from vacnet.site.push.plan import Planner
+from vacnet.site.push.steps import Steps
 
 MAIN = """state_directory = "{config}-state"
 [control]

@@ -16,7 +16,7 @@ from vacnet.accounting.report import space_report
 from vacnet.api.accounting import Promise, SpaceAccounting, Usage
 from vacnet.api.answers import Accounting, ErrorAnswer
 from vacnet.cli.accounting import LISTED_MAX, space_period
-from vacnet.cli.errors import UsageError
+from vacnet.command_errors import UsageError
 from vacnet.console.accounting import space_accounting_view
 from vacnet.exits import Exit
 from vacnet.problems import Problem

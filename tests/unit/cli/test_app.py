@@ -18,7 +18,7 @@ from vacnet.api.answers import SCHEMA, ErrorAnswer
 from vacnet.api.client import Client, ClientError
 from vacnet.cli.app import COMMANDS, build
 from vacnet.cli.completion import pages
-from vacnet.cli.errors import suggest
+from vacnet.command_errors import suggest
 from vacnet.exits import Exit
 from vacnet.problems import Problem
 

@@ -16,7 +16,7 @@ from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
 from vacnet.factory.daemon import run_factory
 from vacnet.factory.host import boot_id, boot_seconds
-from vacnet.factory.settings import RunOptions
+from vacnet.host.settings import RunOptions
 from vacnet.record.store import Record
 
 FILES = ("vacnet.toml", "peers.toml", "space.key")

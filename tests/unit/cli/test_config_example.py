@@ -9,8 +9,8 @@ import pytest
 
 from tests import wording
 from vacnet.cli.config.example import EXAMPLES, examples
-from vacnet.cli.load_config import load_config
 from vacnet.exits import Exit
+from vacnet.host.load_config import load_config
 
 pytestmark = pytest.mark.medium
 

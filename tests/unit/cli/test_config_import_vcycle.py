@@ -8,7 +8,7 @@ import pytest
 
 from tests import wording
 from tests.support.toy_cloud import toy_cloud
-from vacnet.cli.errors import UsageError
+from vacnet.command_errors import UsageError
 from vacnet.exits import Exit
 
 pytestmark = pytest.mark.medium

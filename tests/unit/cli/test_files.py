@@ -14,10 +14,10 @@ import pytest
 from tests import wording
 from tests.releases import RELEASES, export
 from vacnet.cli.edit_file import MODE_SECRET, edit, write_new
-from vacnet.cli.errors import CommandError
 from vacnet.cli.files import FOLDER, PARTS, RETIRED, files
-from vacnet.cli.load_config import or_sudo
+from vacnet.command_errors import CommandError
 from vacnet.exits import Exit
+from vacnet.host.load_config import or_sudo
 
 
 def never():

@@ -14,8 +14,8 @@ from vacnet.api.conditions import Status
 from vacnet.cli import peers
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.checks.doctor import check_factory, check_known_peers, check_ports
-from vacnet.cli.load_config import load_config
 from vacnet.console.peers import CheckedPeer, PeerCheck
+from vacnet.host.load_config import load_config
 from vacnet.problems import Problem
 
 

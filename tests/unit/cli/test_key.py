@@ -8,7 +8,7 @@ import pytest
 from tests import wording
 from vacnet.api.answers import KeyState
 from vacnet.cli import key as commands
-from vacnet.cli.errors import CommandError
+from vacnet.command_errors import CommandError
 from vacnet.config.key_file import read_keys
 from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit

@@ -14,13 +14,13 @@ from vacnet.cli import key as commands
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.checks.doctor import _check_key, check_factory
 from vacnet.cli.checks.settings import host_problems
-from vacnet.cli.errors import CommandError
-from vacnet.cli.load_config import load_config
+from vacnet.command_errors import CommandError
 from vacnet.config.key_file import format_key, read_keys
 from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
 from vacnet.factory.daemon import usable_keys
 from vacnet.gossip.security import key_id
+from vacnet.host.load_config import load_config
 
 SECRETS = [bytes([number]) + bytes(range(31)) for number in (1, 2, 3)]
 OLD = f"{format_key(SECRETS[0])}\n"

@@ -17,8 +17,8 @@ from tests.unit.accounting.test_accounting_formats import MACHINE, OWNER
 from tests.unit.console.test_console_why import IDLE
 from vacnet.api.answers import Accounting, Flaw, Machines, WhyState
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.errors import UsageError
 from vacnet.cli.history import history
+from vacnet.command_errors import UsageError
 from vacnet.exits import Exit
 
 

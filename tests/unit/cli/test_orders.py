@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from tests.unit.cli.states import DRAIN
 from vacnet.api.client import Client
-from vacnet.cli.errors import CommandError
 from vacnet.cli.hosts.drain import wait_until_drained
+from vacnet.command_errors import CommandError
 from vacnet.exits import Exit
 
 UNKNOWN = replace(DRAIN, draining=True, left=(), unknown="docker: connection refused")

@@ -14,11 +14,11 @@ from tests.support.canned_factory import LOG, answering, answers
 from tests.unit.cli.conftest import PROGRAM
 from vacnet.api.answers import Route
 from vacnet.api.client import ClientError
-from vacnet.cli.errors import UsageError
-from vacnet.cli.hosts.connection import ssh_command
-from vacnet.cli.hosts.messages import Wanted
-from vacnet.cli.hosts.names import host_for
-from vacnet.cli.hosts.ranges import expand
+from vacnet.command_errors import UsageError
+from vacnet.site.ranges import expand
+from vacnet.site.ssh.connection import ssh_command
+from vacnet.site.ssh.messages import Wanted
+from vacnet.site.ssh.names import host_for
 
 pytestmark = pytest.mark.medium
 
@@ -142,7 +142,7 @@ def test_without_an_answer_the_message_says_what_to_type(vacnet, ssh, here, scri
 
 
 def test_logins_that_hang_are_given_up(vacnet, ssh, here, monkeypatch):
-    monkeypatch.setattr("vacnet.cli.hosts.ssh.LOGIN_SECONDS", 0.1)
+    monkeypatch.setattr("vacnet.site.ssh.client.LOGIN_SECONDS", 0.1)
     done = vacnet("undrain", "vac01,vac09", "--json", socket=here, **ssh("exec sleep 600"))
     assert [one["problem"]["code"] for one in json.loads(done.stdout)["hosts"]] == ["ssh.timeout"] * 2
     assert done.returncode == 75

@@ -16,10 +16,11 @@ from tests.support.canned_factory import answering, answers
 from tests.unit.cli.conftest import ROOT
 from vacnet.api import client
 from vacnet.api.answers import Events
-from vacnet.cli import load_config
 from vacnet.cli.app import LOCAL
-from vacnet.cli.output import CLEAR, WaitingLine, client_for, print_message
+from vacnet.cli.output import client_for, print_message
+from vacnet.console.status_line import CLEAR, WaitingLine
 from vacnet.exits import Exit
+from vacnet.host import load_config
 
 NO_EVENTS = Events(factory="vac01.example.org", time=0.0, events=())
 COMMANDS = ("space", "machines", "targets", "factories", "history", "logs", "events", "health", "peers list")
@@ -264,10 +265,10 @@ def test_a_dead_socket_is_the_fault_even_where_there_are_no_settings(vacnet, tmp
 
 PROGRAM = """
 import sys
-from vacnet.cli import output
-from vacnet.cli.output import WaitingLine, print_message
-output.PATIENCE_SECONDS = 0.0
-with WaitingLine("asking a slow one") as wait:
+from vacnet.cli.output import print_message
+from vacnet.console import status_line
+status_line.PATIENCE_SECONDS = 0.0
+with status_line.WaitingLine("asking a slow one") as wait:
     sys.stdin.readline()
     wait("asking another")
     sys.stdin.readline()
@@ -311,7 +312,7 @@ def _read_until(terminal, words):
 
 def test_a_pipe_gets_no_status_line(monkeypatch):
     told = io.StringIO()
-    monkeypatch.setattr("vacnet.cli.output.PATIENCE_SECONDS", 0.0)
+    monkeypatch.setattr("vacnet.console.status_line.PATIENCE_SECONDS", 0.0)
     monkeypatch.setattr(sys, "stderr", told)
     with WaitingLine("asking") as wait:
         wait("asking another")

@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.unit.cli.push_site import APP, PushSite, check_wording, listing, set_version, version, write
-from vacnet.cli.push import destination, plan, run
-from vacnet.cli.push.far.messages import PIECE_BYTES, Stage, Switch
+from vacnet.cli.push import run
 from vacnet.exits import Exit
+from vacnet.site.push import destination, plan
+from vacnet.site.push.far.messages import PIECE_BYTES, Stage, Switch
 
 pytestmark = pytest.mark.medium
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")

@@ -1,5 +1,6 @@
 """The far end of a push: one whole tree whenever it is killed or read, and old trees go in time."""
 
+import importlib
 import os
 import signal
 import subprocess
@@ -10,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from tests.unit.cli.push_site import PushSite, listing, set_version, version, write
-from vacnet.cli.push import program
-from vacnet.cli.push.far import check, layout, old_trees, switch
-from vacnet.cli.push.far.end import FarEnd
-from vacnet.cli.push.far.messages import Compare, Entry, Reply, Share, Switch, Tree, decode, encode
-from vacnet.pushes import read_push
+from vacnet.host.pushes import read_push
+from vacnet.site.push import program
+from vacnet.site.push.far import check, layout, old_trees, switch
+from vacnet.site.push.far.end import FarEnd
+from vacnet.site.push.far.messages import Compare, Entry, Reply, Share, Switch, Tree, decode, encode
 
 pytestmark = pytest.mark.medium
 WRITES = ("mkdir", "rename", "symlink", "link", "unlink", "rmdir", "chmod", "fchmod", "write", "fsync")
@@ -201,6 +202,11 @@ def test_the_program_needs_nothing_of_the_hosts_release(site):
         (sys.executable, file, site.hosts[1]), input=encode(Share()), capture_output=True, check=True
     )
     assert decode(done.stdout, Reply) == FarEnd(site.hosts[1]).answer(Share())
+
+
+@pytest.mark.parametrize("name", ["RunOptions", "find", "read", "waits_for_restart"])
+def test_a_name_that_pushes_from_older_releases_import_still_exists(name):
+    assert hasattr(importlib.import_module("vacnet.factory.settings"), name)
 
 
 def test_a_release_with_other_functions_checks_with_its_command(site, monkeypatch):

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.unit.cli.push_site import PushSite, check_wording, listing, set_version, write
-from vacnet.cli.push.far.messages import Switch
 from vacnet.exits import Exit
-from vacnet.pushes import read_push
+from vacnet.host.pushes import read_push
+from vacnet.site.push.far.messages import Switch
 
 pytestmark = pytest.mark.medium
 

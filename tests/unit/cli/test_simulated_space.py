@@ -9,8 +9,8 @@ from tests import wording
 from vacnet.api.answers import HoldOrder, StopOrder
 from vacnet.api.client import ClientError
 from vacnet.cli import simulated_space
-from vacnet.cli.errors import CommandError
 from vacnet.cli.simulated_space import SNAPSHOT_SECONDS, SimulatedSource
+from vacnet.command_errors import CommandError
 from vacnet.config.model import Target
 from vacnet.console.needs import host_urgencies, needs_of
 from vacnet.simulate.scenario import FACTORIES_MAX

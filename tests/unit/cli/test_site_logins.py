@@ -18,16 +18,17 @@ from tools.space.space import until
 from vacnet.api.answers import Peers, PeerState, Route
 from vacnet.api.client import ClientError
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.errors import CommandError, UsageError
-from vacnet.cli.hosts import new_settings
-from vacnet.cli.hosts.login import LOGINS_MAX, log_in
-from vacnet.cli.hosts.names import host_for
-from vacnet.cli.hosts.package import is_older, read_package
-from vacnet.cli.hosts.root_steps import Facts
-from vacnet.cli.hosts.side_by_side import side_by_side
 from vacnet.cli.hosts.site import confirm, find_site, ssh_lines
 from vacnet.cli.key import new_key_line
-from vacnet.cli.load_config import load_config
+from vacnet.command_errors import CommandError, UsageError
+from vacnet.host.load_config import load_config
+from vacnet.site.releases import is_older
+from vacnet.site.setup import new_settings
+from vacnet.site.setup.package import read_package
+from vacnet.site.setup.root_steps import Facts
+from vacnet.site.ssh.login import LOGINS_MAX, log_in
+from vacnet.site.ssh.names import host_for
+from vacnet.site.ssh.side_by_side import side_by_side
 
 pytestmark = pytest.mark.medium
 

@@ -16,7 +16,6 @@ from tests.support.answer_builders import make_factory
 from tests.support.canned_factory import answering, answers
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from tests.unit.cli.terminal import SCREEN_GIVEN_BACK, SCREEN_TAKEN, terminal
-from vacnet.cli import output
 from vacnet.console.dashboard import rows
 from vacnet.exits import Exit
 
@@ -41,7 +40,7 @@ class Turning(dict[str, Any]):
 
 @pytest.fixture(autouse=True)
 def _at_once(monkeypatch):
-    monkeypatch.setattr(output, "POLL_SECONDS", 0.0)
+    monkeypatch.setattr("vacnet.api.client.POLL_SECONDS", 0.0)
 
 
 def test_until_reports_each_change_and_then_prints_the_space(vacnet, short_path):

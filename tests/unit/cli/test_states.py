@@ -13,8 +13,8 @@ from tests.unit.cli import states
 from vacnet.cli.app import FactoryOptions, build
 from vacnet.cli.checks.doctor import check_factory
 from vacnet.cli.completion import pages
-from vacnet.cli.load_config import default_settings, load_config
 from vacnet.console.doctor import Diagnosis, doctor_view
+from vacnet.host.load_config import default_settings, load_config
 
 COMMANDS = {
     "why": "why lhcb-prod",

@@ -35,7 +35,8 @@ from vacnet.api.answers import (
 from vacnet.api.client import Client, ClientError, default_socket
 from vacnet.api.history import EventState
 from vacnet.factory.control import server
-from vacnet.factory.control.server import ControlServer, SocketFileError, refuse_if_taken
+from vacnet.factory.control.server import ControlServer
+from vacnet.host.control_socket import SocketFileError, refuse_if_taken
 from vacnet.record.rows import RecordError
 
 PATIENCE_SECONDS = 120.0

@@ -14,7 +14,7 @@ from tools.space.space import free_ports
 from vacnet.factory import daemon, factory
 from vacnet.factory.daemon import EXIT_CONFLICT, EXIT_FAULT, run_factory
 from vacnet.factory.host import HostMonitor
-from vacnet.factory.settings import NO_KEY, RunOptions, find
+from vacnet.host.settings import NO_KEY, RunOptions, find
 
 SETTINGS = """
 state_directory = "{home}/state"

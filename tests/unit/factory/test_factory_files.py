@@ -10,7 +10,7 @@ from tests import wording
 from tests.builders import make_settings
 from vacnet.config.toml import FILE_BYTES_MAX, SourceFile
 from vacnet.factory.daemon import usable_keys, usable_peers
-from vacnet.factory.settings import (
+from vacnet.host.settings import (
     LoadedSettings,
     RunOptions,
     find,

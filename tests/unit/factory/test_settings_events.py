@@ -7,10 +7,10 @@ import msgspec
 import pytest
 
 from vacnet.factory import daemon, settings_events
-from vacnet.factory import settings as files
-from vacnet.factory.settings import Places
 from vacnet.factory.settings_events import SettingsEvents
-from vacnet.pushes import Push
+from vacnet.host import settings as files
+from vacnet.host.pushes import Push
+from vacnet.host.settings import Places
 
 
 def write(path, text):

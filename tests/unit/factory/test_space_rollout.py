@@ -6,9 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
+from vacnet.api import client
 from vacnet.api.answers import RefusedError
 from vacnet.api.rollouts import HostRollout, TargetRollout
-from vacnet.cli import output, rollout
+from vacnet.cli import rollout
 from vacnet.console import rollouts
 from vacnet.factory.queries.space_rollout import RolloutQuery
 from vacnet.gossip.rows import FactoryRow
@@ -101,7 +102,7 @@ async def test_the_progress_is_a_line_a_minute_and_counts_no_old_worker_as_a_suc
     def sleep(seconds):
         clock.seconds += seconds
 
-    for module in (output, rollout):
+    for module in (client, rollout):
         monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: clock.seconds, sleep=sleep))
     assert rollout.wait_for_rollout(SimpleNamespace(rollout=answer)).is_over
     lines = capsys.readouterr().err.splitlines()

@@ -10,16 +10,9 @@ import pytest
 from tests import wording
 from vacnet.factory import udp
 from vacnet.factory.health.warnings import Warnings
-from vacnet.factory.udp import (
-    DATAGRAMS_A_TURN,
-    RECEIVE_BUFFER_BYTES,
-    Endpoint,
-    ListenError,
-    reply_address,
-    split_address,
-    watch_losses,
-)
+from vacnet.factory.udp import DATAGRAMS_A_TURN, Endpoint, reply_address, watch_losses
 from vacnet.gossip.table import HeartbeatInterval
+from vacnet.host.udp_socket import RECEIVE_BUFFER_BYTES, ListenError, split_address
 
 
 @pytest.fixture

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tests import wording
 from tests.unit.machines.samples import HOST, killed_before_renaming, spec
 from vacnet.config.model import Model, Proof
+from vacnet.disk import write_atomically
 from vacnet.machines import directory
 from vacnet.machines.directory import features, modified_ns, read_message
 from vacnet.machines.spec import decode_spec, encode_spec
@@ -72,14 +73,14 @@ def test_a_lowered_deadline_changes_the_changing_files_and_no_other(made):
 
 def test_a_file_is_replaced_whole_or_not_at_all(tmp_path, monkeypatch):
     path = tmp_path / "shutdowntime"
-    directory.write_atomically(path, b"old", 0o644)
+    write_atomically(path, b"old", 0o644)
 
     def no(*_):
         raise OSError(28, "No space left on device")
 
     monkeypatch.setattr(os, "replace", no)
     with pytest.raises(OSError, match="No space left"):
-        directory.write_atomically(path, b"new", 0o644)
+        write_atomically(path, b"new", 0o644)
     assert [p.read_bytes() for p in tmp_path.iterdir()] == [b"old"]
 
 
@@ -113,8 +114,8 @@ def test_files_of_another_user_do_not_keep_the_rest_from_being_removed(tmp_path,
 
 def test_removing_a_secret_leaves_other_files_that_are_being_written(tmp_path):
     with killed_before_renaming():
-        directory.write_atomically(tmp_path / "user_data", b"secret", 0o600)
-        directory.write_atomically(tmp_path / "usage", b"other", 0o600)
+        write_atomically(tmp_path / "user_data", b"secret", 0o600)
+        write_atomically(tmp_path / "usage", b"other", 0o600)
     directory.remove_secrets(tmp_path / "user_data")
     assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"other"]
 

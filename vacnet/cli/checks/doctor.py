@@ -15,12 +15,10 @@ from vacnet.api.client import ClientError
 from vacnet.api.conditions import Measure, Status
 from vacnet.api.space import FactoryFlag
 from vacnet.cli.app import FACTORY, LOCAL, FactoryOptions, RemoteOptions
-from vacnet.cli.errors import CommandError
-from vacnet.cli.hosts.messages import DOCTOR
 from vacnet.cli.hosts.reach import connected, route_to
 from vacnet.cli.key_encryption import clear_senders, unencrypted_keys
-from vacnet.cli.load_config import LoadedConfig, default_settings, load_config
-from vacnet.cli.output import WaitingLine, client_for, print_table
+from vacnet.cli.output import client_for, print_table
+from vacnet.command_errors import CommandError
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.key_file import is_encrypting
 from vacnet.config.model import Model
@@ -28,10 +26,13 @@ from vacnet.config.site import Settings
 from vacnet.console import health as console_health
 from vacnet.console.doctor import Diagnosis, doctor_view, good, warning
 from vacnet.console.health import Finding, Thresholds
+from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
 from vacnet.gossip.security import key_id
+from vacnet.host.load_config import LoadedConfig, default_settings, load_config
 from vacnet.problems import Problem
 from vacnet.quantities import plural
+from vacnet.site.ssh.messages import DOCTOR
 
 if TYPE_CHECKING:
     from vacnet.console.peers import CheckedPeer
@@ -134,7 +135,7 @@ def _check_settings(loaded: LoadedConfig, on_host: Sequence[FileProblem]) -> Ite
 
 def _check_key(loaded: LoadedConfig) -> Iterator[Finding]:
     """Yield the ids of the keys, never the keys, who else can read the file, and what is unencrypted."""
-    from vacnet.factory.health.checks import check_secret  # late: it imports the daemon's modules
+    from vacnet.host.checks import check_secret  # late: it imports the record
 
     if not loaded.keys or loaded.settings is None:
         return
@@ -202,7 +203,7 @@ def check_factory(settings: Settings, options: FactoryOptions) -> Iterator[Findi
 
 
 def check_ports(addresses: Sequence[str]) -> Iterator[Finding]:
-    from vacnet.factory.health.checks import check_port  # late: it imports the daemon's modules
+    from vacnet.host.checks import check_port  # late: it imports the record
 
     for address in addresses:
         if problem := check_port(address):

@@ -17,7 +17,7 @@ from vacnet.drivers import gpus
 from vacnet.drivers.base import RefusalError, is_installed
 from vacnet.drivers.docker.client import DockerClient
 from vacnet.drivers.process.gpus import usable_gpus
-from vacnet.factory.health.checks import at_setting, with_effect
+from vacnet.host.checks import at_setting, with_effect
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 

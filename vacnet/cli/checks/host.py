@@ -41,9 +41,10 @@ from vacnet.drivers.host import (
 )
 from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.process import prepare
-from vacnet.factory.settings import factory_resources, nearest_existing
 from vacnet.factory.systemd import ask_systemctl
-from vacnet.factory.udp import ENLARGE_BUFFER, RECEIVE_BUFFER_BYTES, Endpoint
+from vacnet.factory.udp import ENLARGE_BUFFER, Endpoint
+from vacnet.host.settings import factory_resources, nearest_existing
+from vacnet.host.udp_socket import RECEIVE_BUFFER_BYTES
 from vacnet.machines import directory, selinux
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import exists, is_dir

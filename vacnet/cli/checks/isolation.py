@@ -20,7 +20,7 @@ from vacnet.drivers.docker.pull import image_reference
 from vacnet.drivers.docker.start import remaps_users, user_number
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import TURNED_OFF, missing_sandbox
-from vacnet.factory.health.checks import at_setting, with_effect
+from vacnet.host.checks import at_setting, with_effect
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import exists
 from vacnet.problems import Problem

@@ -15,8 +15,8 @@ from vacnet.drivers.apptainer.image_config import read_image_config
 from vacnet.drivers.apptainer.images import pulled_file, remote_image
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.process.prepare import Capabilities
-from vacnet.factory.health.checks import check_open_secret, with_effect
 from vacnet.fetch.user_data import local_path
+from vacnet.host.checks import check_open_secret, with_effect
 from vacnet.machines.environment import Launch, find_file, read_launch
 from vacnet.problems import Problem, ProblemError
 

@@ -41,7 +41,7 @@ from vacnet.drivers.openstack.offer import Chooser
 from vacnet.drivers.openstack.quota import Quota, read_quota
 from vacnet.drivers.openstack.request import is_container
 from vacnet.drivers.openstack.servers import Server, list_servers
-from vacnet.factory.health.checks import at_setting
+from vacnet.host.checks import at_setting
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.metadata_secrets import own_tls_url, remote_address
 from vacnet.machines.spec import LABEL_PREFIX

@@ -12,7 +12,7 @@ from vacnet.config.model import Target
 from vacnet.config.queue import Queue, QueueKind
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
-from vacnet.factory.health.checks import with_effect
+from vacnet.host.checks import with_effect
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import read_launch
 from vacnet.problems import Problem, ProblemError

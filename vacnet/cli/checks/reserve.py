@@ -7,11 +7,11 @@ from pathlib import Path
 
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.site import Settings
-from vacnet.factory.health.checks import at_setting
-from vacnet.factory.settings import MORE_FILES
+from vacnet.host.checks import at_setting
+from vacnet.host.settings import MORE_FILES
+from vacnet.host.shared_files import is_local
 from vacnet.problems import Problem
 from vacnet.quantities import duration
-from vacnet.shared_files import is_local
 
 KEY = "factory.overflow_after_seconds"
 

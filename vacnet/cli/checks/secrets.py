@@ -11,8 +11,8 @@ from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.show import effective
 from vacnet.config.site import Settings
 from vacnet.config.values import HIDDEN
-from vacnet.factory.health.checks import check_open_secret
 from vacnet.fetch import x509_proxy
+from vacnet.host.checks import check_open_secret
 
 SECRET_FILES = frozenset({"key_file", "auth_file", "clouds_file", "token_file", "user_data_proxy_key"})
 """Settings that name a file with a secret."""

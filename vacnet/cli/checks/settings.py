@@ -26,7 +26,6 @@ from vacnet.cli.checks.reserve import check_reserve
 from vacnet.cli.checks.secrets import check_secrets
 from vacnet.cli.checks.services import check_services
 from vacnet.cli.checks.shares import check_shares
-from vacnet.cli.load_config import LoadedConfig
 from vacnet.cli.remote import resolve_peer
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.model import Model, Target
@@ -46,8 +45,6 @@ from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.openstack.images import PROJECT_IMAGE
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import check_mounts
-from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles, with_effect
-from vacnet.factory.settings import MORE_FILES, factory_resources
 from vacnet.fetch import http, image_checks
 from vacnet.fetch.commands import NO_SHELL, why_not_runnable
 from vacnet.fetch.credentials import CredentialSource
@@ -56,6 +53,9 @@ from vacnet.fetch.image_checks import inspect_image
 from vacnet.fetch.user_data import is_local, local_path, read_local
 from vacnet.fetch.writers import check_writers
 from vacnet.gossip.security import cipher_problem
+from vacnet.host.checks import at_setting, check_open_secret, startup_obstacles, with_effect
+from vacnet.host.load_config import LoadedConfig
+from vacnet.host.settings import MORE_FILES, factory_resources
 from vacnet.machines import user_data
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import has_launch

@@ -27,9 +27,8 @@ from vacnet import __version__
 from vacnet.api.client import ClientError
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.checks.doctor import diagnose
-from vacnet.cli.load_config import LoadedConfig, load_config, shell_path
 from vacnet.cli.logs import EventFilter, select_events
-from vacnet.cli.output import WaitingLine, client_for, print_result
+from vacnet.cli.output import client_for, print_result
 from vacnet.config.key_file import Key
 from vacnet.config.model import Target
 from vacnet.config.options import ENTRY_PREFIXES
@@ -39,6 +38,8 @@ from vacnet.config.site import Settings
 from vacnet.config.text import decode_text
 from vacnet.config.values import HIDDEN
 from vacnet.console.doctor import Diagnosis
+from vacnet.console.status_line import WaitingLine
+from vacnet.host.load_config import LoadedConfig, load_config, shell_path
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import read_variables
 

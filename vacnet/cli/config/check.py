@@ -9,14 +9,15 @@ import msgspec
 
 from vacnet.api.client import ClientError
 from vacnet.cli.app import DEFAULT_OUTPUT, FactoryOptions, OutputOptions
-from vacnet.cli.errors import CommandError
-from vacnet.cli.load_config import LoadedConfig, load_config
-from vacnet.cli.output import WaitingLine, client_for, print_json, print_message
+from vacnet.cli.output import client_for, print_json, print_message
+from vacnet.command_errors import CommandError
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.show import restart_values
 from vacnet.config.site import Settings
+from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
-from vacnet.factory.settings import needs_restart
+from vacnet.host.load_config import LoadedConfig, load_config
+from vacnet.host.settings import needs_restart
 from vacnet.problems import Problem
 from vacnet.quantities import plural
 

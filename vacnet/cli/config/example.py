@@ -13,13 +13,13 @@ from cyclopts import Parameter
 
 from vacnet.cli.config.init import SettingsMade, config_flag
 from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, write_or_keep
-from vacnet.cli.errors import CommandError, UsageError, suggest
 from vacnet.cli.files import FOLDER, mode_of_copy
-from vacnet.cli.load_config import existing_config
 from vacnet.cli.output import print_json
+from vacnet.command_errors import CommandError, UsageError, suggest
 from vacnet.config.site import Settings
 from vacnet.exits import Exit
-from vacnet.factory.settings import CONFIG_DIRECTORY, MAIN_FILE
+from vacnet.host.load_config import existing_config
+from vacnet.host.settings import CONFIG_DIRECTORY, MAIN_FILE
 from vacnet.paths import exists, is_file
 
 EXAMPLES = FOLDER / "examples"

@@ -12,15 +12,15 @@ from cyclopts import Parameter
 
 from vacnet.cli.config.init import KEY_NAME, config_flag, make_directories
 from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, edit
-from vacnet.cli.errors import CommandError, UsageError
-from vacnet.cli.load_config import PEERS_NAME, shell_path
 from vacnet.cli.output import print_json, print_message
+from vacnet.command_errors import CommandError, UsageError
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.settings import read_settings
 from vacnet.config.toml import SourceFile
 from vacnet.console import model
 from vacnet.exits import Exit
-from vacnet.factory.settings import CONFIG_DIRECTORY, MAIN_FILE, RunOptions, find, host_defaults
+from vacnet.host.load_config import PEERS_NAME, shell_path
+from vacnet.host.settings import CONFIG_DIRECTORY, MAIN_FILE, RunOptions, find, host_defaults
 from vacnet.paths import exists, is_dir
 from vacnet.quantities import plural
 

@@ -10,11 +10,10 @@ import msgspec
 from cyclopts import Parameter
 
 from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, write_or_keep
-from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import INSTALL_DROP_INS, INSTALL_PODMAN_DROP_IN, INSTALL_SHUTDOWN_UNIT
 from vacnet.cli.key import new_key_line
-from vacnet.cli.load_config import PEERS_NAME, or_sudo, read_key_file, shell_path
 from vacnet.cli.output import print_json
+from vacnet.command_errors import CommandError, UsageError
 from vacnet.config.key_file import is_encrypting, read_keys
 from vacnet.config.patterns import SPACE_NAME
 from vacnet.config.reader import show_value
@@ -23,7 +22,8 @@ from vacnet.config.text import decode_text
 from vacnet.config.toml import SourceFile
 from vacnet.config.values import RefusedError
 from vacnet.exits import Exit
-from vacnet.factory.settings import (
+from vacnet.host.load_config import PEERS_NAME, or_sudo, read_key_file, shell_path
+from vacnet.host.settings import (
     CONFIG_DIRECTORY,
     MAIN_FILE,
     RunOptions,

@@ -8,13 +8,13 @@ from pathlib import Path
 import msgspec
 
 from vacnet.cli.app import DEFAULT_OUTPUT, OutputOptions
-from vacnet.cli.errors import CommandError
-from vacnet.cli.load_config import load_config
 from vacnet.cli.output import print_json, print_message, print_view
+from vacnet.command_errors import CommandError
 from vacnet.config.show import BUILT_IN, EffectiveValue, effective
 from vacnet.console import model
 from vacnet.console.model import Column, Table, Tone, View, cell
 from vacnet.exits import Exit
+from vacnet.host.load_config import load_config
 
 
 class SettingsShown(msgspec.Struct, frozen=True, kw_only=True):

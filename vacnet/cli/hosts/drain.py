@@ -16,16 +16,17 @@ from cyclopts.validators import Number
 from msgspec.structs import replace
 
 from vacnet.api.answers import DrainOrder, DrainState, Route
-from vacnet.api.client import Client, ClientError
+from vacnet.api.client import Client, ClientError, poll
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, FactoryOptions
-from vacnet.cli.errors import CommandError, UsageError
-from vacnet.cli.hosts.ranges import expand
 from vacnet.cli.hosts.reach import author, check_factory_name, connected, route_to
+from vacnet.command_errors import CommandError, UsageError
 from vacnet.console import orders
 from vacnet.console.host_names import as_ranges
+from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
 from vacnet.problems import Problem
+from vacnet.site.ranges import expand
 
 DRAIN_ANSWER_SECONDS = 30.0
 """How long to wait for the answer: it needs the state of all engines, and a busy engine takes seconds."""
@@ -162,7 +163,7 @@ def _drain_one(
 ) -> None:
     with connected(route, options, words, DRAIN_ANSWER_SECONDS) as client:
         # A status line would overwrite a question of ssh.
-        with output.WaitingLine("checking which workers are running") if route is None else nullcontext():
+        with WaitingLine("checking which workers are running") if route is None else nullcontext():
             state = client.drain(replace(order, who=author(by_ssh=route is not None)))
         text = orders.drained(state)
         if wait and not orders.is_over(state):
@@ -184,8 +185,8 @@ def wait_until_drained(client: Client, timeout_seconds: float | None, printed: s
         CommandError: the timeout was reached, or somebody ended the drain.
     """
     state = None
-    with output.WaitingLine("waiting"):
-        for answer in output.poll(client.drain_state, timeout_seconds):
+    with WaitingLine("waiting"):
+        for answer in poll(client.drain_state, timeout_seconds):
             if isinstance(answer, ClientError):
                 state, status, more = None, str(answer), "; trying again"
             else:
@@ -294,7 +295,7 @@ def _on(name: str, give: Give, words: Sequence[str], options: FactoryOptions) ->
 def _on_each(
     names: Sequence[str], give: Give, words: Sequence[str], options: FactoryOptions
 ) -> Iterator[HostResult]:
-    from vacnet.cli.hosts.connection import end_all  # late: most drains are for this host
+    from vacnet.site.ssh.connection import end_all  # late: most drains are for this host
 
     pool = ThreadPoolExecutor(AT_ONCE)
     try:

@@ -13,7 +13,7 @@ from vacnet.api.answers import Route
 from vacnet.api.client import Client, ClientError
 from vacnet.cli import output
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.errors import UsageError
+from vacnet.command_errors import UsageError
 from vacnet.exits import Exit
 
 ROUTE_SECONDS = 10.0
@@ -57,7 +57,7 @@ def connected(
     if route is None or route.itself:
         yield output.client_for(options, timeout_seconds)
         return
-    from vacnet.cli.hosts.ssh import SshClient  # late: most commands stay on this host
+    from vacnet.site.ssh.client import SshClient  # late: most commands stay on this host
 
     with closing(SshClient(route, timeout_seconds, words, may_prompt=may_prompt)) as client:
         yield client

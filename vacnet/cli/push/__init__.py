@@ -1,1 +1,1 @@
-"""`vacnet config push`: brings `conf.d` and `files` to all hosts. `far/` is what runs on each of them."""
+"""`vacnet config push`: its options, questions and report. `vacnet.site.push` does the work."""

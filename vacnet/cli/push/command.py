@@ -11,7 +11,7 @@ from cyclopts.validators import Number
 
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, FactoryOptions
-from vacnet.cli.errors import UsageError
+from vacnet.command_errors import UsageError
 from vacnet.exits import Exit
 
 

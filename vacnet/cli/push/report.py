@@ -12,18 +12,18 @@ from typing import Literal
 import msgspec
 
 from vacnet.cli.push.changed_settings import changed_settings
-from vacnet.cli.push.contents import Contents
-from vacnet.cli.push.destination import Destination
-from vacnet.cli.push.far.compare import SETTINGS_FILE
-from vacnet.cli.push.far.messages import Entry, digest_of
-from vacnet.cli.push.plan import Goal, Plan, describe
-from vacnet.cli.push.steps import keeps_old
 from vacnet.config.text import clean
 from vacnet.console.host_names import as_ranges
 from vacnet.console.model import summarize_names
+from vacnet.host.shared_files import lineage
 from vacnet.problems import Problem
 from vacnet.quantities import plural
-from vacnet.shared_files import lineage
+from vacnet.site.push.contents import Contents
+from vacnet.site.push.destination import Destination
+from vacnet.site.push.far.compare import SETTINGS_FILE
+from vacnet.site.push.far.messages import Entry, digest_of
+from vacnet.site.push.plan import Goal, Plan, describe
+from vacnet.site.push.steps import keeps_old
 
 LINES_MAX = 40
 """For each kind of change, in each group of hosts."""

@@ -14,17 +14,22 @@ import msgspec
 from vacnet.cli import output
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.checks.settings import host_problems
-from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.hosts.site import ask, confirm, find_site, ssh_lines
-from vacnet.cli.load_config import load_config
 from vacnet.cli.push import report
-from vacnet.cli.push.contents import Contents
-from vacnet.cli.push.plan import Goal, Plan, Planner, describe
-from vacnet.cli.push.site_hosts import SiteHosts
-from vacnet.cli.push.steps import Steps
+from vacnet.command_errors import CommandError, UsageError
+from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
-from vacnet.pushes import read_push
+from vacnet.host.load_config import load_config
+from vacnet.host.pushes import read_push
 from vacnet.quantities import plural
+from vacnet.site.hosts import Host
+from vacnet.site.push.contents import Contents
+from vacnet.site.push.plan import Goal, Plan, Planner, describe
+from vacnet.site.push.site_hosts import SiteHosts
+from vacnet.site.push.steps import Steps
+from vacnet.site.setup.package import Package
+
+PACKAGE_PROGRAM, PACKAGE_FILES = "/usr/bin/vacnet", "/usr/lib/vacnet/"
 
 
 class Choices(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,7 +77,7 @@ def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions
             _ask(yes=choices.yes)
         may_go_on = True
         if installs and not choices.dry_run:
-            may_go_on = hosts.upgrade()
+            may_go_on = hosts.upgrade(_on_upgraded)
             plan = planner.admit(plan, hosts.prepare()) if may_go_on else plan
         directory = _working_directory()
         if may_go_on := may_go_on and carry_out(plan, contents, dry_run=choices.dry_run):
@@ -110,6 +115,14 @@ def _switch(steps: Steps) -> bool:
         raise
 
 
+def _on_upgraded(host: Host, package: Package) -> None:
+    """Report an upgrade. If it has replaced this command's own files, start again as the new release."""
+    output.print_message(f"{host.name}: upgraded to {package.version}")
+    if host.itself and sys.executable.startswith(PACKAGE_FILES):
+        sys.stdout.flush()
+        os.execv(PACKAGE_PROGRAM, (PACKAGE_PROGRAM, *sys.argv[1:]))  # noqa: S606 (a fixed program)
+
+
 def _printer(*, to_stderr: bool) -> Callable[[Iterable[str]], None]:
     def say(lines: Iterable[str]) -> None:
         for line in lines:
@@ -123,7 +136,7 @@ def _check_here(config: Path) -> None:
     loaded = load_config(config)
     if any(problem.code == "file.no-permission" for problem in loaded.problems):
         return  # only sudo may read them
-    with output.WaitingLine("checking this host"):
+    with WaitingLine("checking this host"):
         problems = (*loaded.problems, *host_problems(loaded))
     for problem in problems:
         output.print_message(str(problem) if problem.fatal else f"warning: {problem}")

@@ -29,6 +29,7 @@ import structlog
 
 from vacnet.config.model import Target
 from vacnet.config.sections import ApptainerSettings
+from vacnet.disk import sync
 from vacnet.drivers.base import HangSafeReader, file_error, find_remedy, shorten
 from vacnet.drivers.docker.credentials import plain_login
 from vacnet.drivers.docker.pull import UNTRUSTED, image_registry, is_digest, pull_remedies
@@ -143,7 +144,7 @@ class ApptainerImages:
             await self._run(image, part, program)
             made = part / "image.sif"
             made.chmod(0o644)
-            await asyncio.to_thread(_sync, made)  # otherwise a power failure could leave an empty file
+            await asyncio.to_thread(sync, made)  # otherwise a power failure could leave an empty file
             made.replace(path)
         except OSError as error:
             file = error.filename or self._directory
@@ -273,11 +274,6 @@ def _is_complete(path: Path) -> bool:
         return False
     magic, data_at, data_bytes = _HEADER.unpack(header)
     return bool(magic != _MAGIC or size >= data_at + data_bytes)
-
-
-def _sync(path: Path) -> None:
-    with path.open("rb") as file:
-        os.fsync(file.fileno())
 
 
 def _partial_path(path: Path) -> Path:

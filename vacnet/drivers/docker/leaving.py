@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from vacnet.disk import write_atomically
 from vacnet.drivers.docker.status import Container
 from vacnet.drivers.process import leaving, processes
-from vacnet.machines.directory import write_atomically
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api

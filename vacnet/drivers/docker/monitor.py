@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 import structlog
 
+from vacnet.disk import write_atomically
 from vacnet.drivers.docker.client import RESTART
 from vacnet.drivers.docker.create import TMP_BINDS
 from vacnet.drivers.docker.leaving import read_signalled
@@ -37,7 +38,6 @@ from vacnet.drivers.host import MOUNTINFO
 from vacnet.drivers.process import limits, processes
 from vacnet.drivers.process.limits import deleted_bytes, disk_bytes
 from vacnet.drivers.process.status import usage_with_kills
-from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import Usage
 from vacnet.machines.spec import JOBOUTPUTS
 from vacnet.paths import exists

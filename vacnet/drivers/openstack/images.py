@@ -15,9 +15,9 @@ import msgspec
 from vacnet.config.model import Target
 from vacnet.config.sections import GIB
 from vacnet.config.site import PipeSource
+from vacnet.disk import write_atomically
 from vacnet.drivers.openstack.cloud import Cloud, is_id
 from vacnet.drivers.openstack.login import IMAGE
-from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 from vacnet.tasks import Tasks

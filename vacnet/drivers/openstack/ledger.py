@@ -14,10 +14,10 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.disk import write_atomically
 from vacnet.drivers.base import file_error
 from vacnet.drivers.openstack.login import Scope
 from vacnet.drivers.openstack.servers import Server
-from vacnet.machines.directory import write_atomically
 
 
 class Entry(msgspec.Struct, frozen=True):

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import msgspec
 
+from vacnet.disk import write_atomically
 from vacnet.drivers.base import FACTORY_LABEL, RefusalError, machine_id_from_labels, shorten
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, EngineObject
 from vacnet.drivers.openstack.cloud import Cloud, without_secrets
 from vacnet.drivers.openstack.login import COMPUTE
-from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import MachineStatus
 from vacnet.machines.spec import LABEL_PREFIX
 

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import ProcessSettings
+from vacnet.disk import write_atomically
 from vacnet.drivers.base import HangSafeReader, payload_variables
 from vacnet.drivers.gpus import NONE_VISIBLE
 from vacnet.drivers.host import host_directories, permits
@@ -48,7 +49,7 @@ from vacnet.drivers.process.sandbox import (
     sandbox_remedy,
 )
 from vacnet.drivers.process.services.planning import plan_services, services_layer
-from vacnet.machines.directory import remove, write_atomically
+from vacnet.machines.directory import remove
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import NO_LAUNCH, SYSTEM_PATH, Launch, public_command
 from vacnet.machines.spec import CONSOLE, CREDENTIALS, MACHINEFEATURES, TOKEN, USER_DATA, Spec

@@ -11,8 +11,6 @@ for clients that may use the socket, because a script can run wild. Every refusa
 from __future__ import annotations
 
 import asyncio
-import grp
-import os
 import pwd
 import socket
 import struct
@@ -38,18 +36,17 @@ from vacnet.api.answers import (
 )
 from vacnet.api.rollouts import RestartOrder
 from vacnet.api.timeline import POINTS_MAX
-from vacnet.config.patterns import SOCKET_PATH_MAX, UNFINISHED_SOCKET_SUFFIX
 from vacnet.factory.control.answers import FactoryAnswers
 from vacnet.factory.control.orders import AdminOrders
 from vacnet.factory.host import tick
 from vacnet.factory.logs import log_failure
 from vacnet.factory.queries.space_history import Period
+from vacnet.host.control_socket import SocketFileError, listen_at
 from vacnet.paths import exists
-from vacnet.ports import BACKLOG, Port, connection_of
-from vacnet.problems import Problem, ProblemError
+from vacnet.ports import Port, connection_of
+from vacnet.problems import Problem
 from vacnet.record.rows import RecordError
 
-SOCKET_MODE = 0o660
 ORDER_BYTES_MAX = 4096
 WHO_CHARACTERS_MAX = 64
 EVENTS_MAX = 1_000
@@ -73,68 +70,6 @@ JsonHandler = Callable[[web.Request], Awaitable[msgspec.Struct]]
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
-# --- the socket file ------------------------------------------------------------------------------------
-
-
-class SocketFileError(ProblemError):
-    """The socket cannot be created."""
-
-
-def _listen_at(path: Path, group: str) -> socket.socket:
-    """Return a socket that listens at `path`, with mode 0660 and owned by `group` if that group exists.
-
-    Raises:
-        SocketFileError: another factory listens there, or the path cannot be a socket.
-    """
-    most = SOCKET_PATH_MAX - len(UNFINISHED_SOCKET_SUFFIX)
-    if len(os.fsencode(path)) > most:
-        raise SocketFileError(
-            "socket.too-long", f"{path}: this path is too long", f"use at most {most} bytes"
-        )
-    refuse_if_taken(path)
-    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        new = path.with_name(path.name + UNFINISHED_SOCKET_SUFFIX)
-        new.unlink(missing_ok=True)
-        listener.bind(str(new))
-        with suppress(KeyError, PermissionError):  # no such group, or not root: only our user has access
-            os.chown(new, -1, grp.getgrnam(group).gr_gid)
-        new.chmod(SOCKET_MODE)
-        listener.listen(BACKLOG)
-        new.rename(path)
-    except OSError as error:
-        listener.close()
-        raise SocketFileError(
-            "socket.not-created",
-            f"{path}: cannot be created ({error.strerror})",
-            "check its directory and disk",
-        ) from error
-    return listener
-
-
-def refuse_if_taken(path: Path) -> None:
-    """Check that a socket may be created at a path.
-
-    Raises:
-        SocketFileError: another factory listens there, or the file is not a socket.
-    """
-    if not exists(path) and not path.is_symlink():
-        return
-    if not path.is_socket():
-        text = "this file exists but is not a socket"
-        raise SocketFileError("socket.other-file", f"{path}: {text}", "remove it or choose another path")
-    with suppress(ConnectionRefusedError, FileNotFoundError), socket.socket(socket.AF_UNIX) as probe:
-        probe.settimeout(1.0)
-        try:
-            probe.connect(str(path))
-        except PermissionError:
-            text = "this socket belongs to another user"
-            raise SocketFileError("socket.other-user", f"{path}: {text}", "choose another path") from None
-        text = "another factory is listening there"
-        raise SocketFileError("socket.in-use", f"{path}: {text}", "stop that factory, or choose another path")
-
-
 # --- the server -----------------------------------------------------------------------------------------
 
 
@@ -155,7 +90,7 @@ class ControlServer:
     async def start(self) -> None:
         """Listen; raise SocketFileError if another factory listens there, or the path cannot be a socket."""
         try:
-            listener = _listen_at(self._path, self._group)
+            listener = listen_at(self._path, self._group)
         except SocketFileError as error:
             problem = error.problem
             raise SocketFileError(problem.code, f"[control] socket {problem.text}", problem.remedy) from error
@@ -174,7 +109,7 @@ class ControlServer:
             if self._listening is not None and not exists(self._path):
                 with suppress(SocketFileError, OSError):  # the disk may be full; try again later
                     removed = self._listening
-                    await self._serve(_listen_at(self._path, self._group))
+                    await self._serve(listen_at(self._path, self._group))
                     removed.close()
 
     async def close(self) -> None:

@@ -28,7 +28,7 @@ from vacnet.gossip.constants import TARGETS_MAX
 from vacnet.gossip.rows import SharedSettings
 from vacnet.gossip.security import Key
 from vacnet.gossip.table import Member
-from vacnet.pushes import read_push
+from vacnet.host.pushes import read_push
 from vacnet.view import drift
 from vacnet.view.drift import Digests, Item, Patience
 

@@ -18,8 +18,8 @@ import msgspec
 from vacnet.config.text import clean
 from vacnet.factory.revisions.sources import Source, Sources
 from vacnet.fetch.files import open_regular
+from vacnet.host.shared_files import is_ignored, is_local
 from vacnet.problems import ProblemError
-from vacnet.shared_files import is_ignored, is_local
 
 FILES_MAX = 100_000
 BLOCK_BYTES = 1 << 16

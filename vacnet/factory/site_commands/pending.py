@@ -21,9 +21,10 @@ from pathlib import Path
 
 import msgspec
 
+from vacnet.disk import sync, write_atomically
 from vacnet.drivers.process.processes import find_process, try_lock
 from vacnet.fetch.commands import Inherited
-from vacnet.machines.directory import SPEC_BYTES_MAX, write_atomically
+from vacnet.machines.directory import SPEC_BYTES_MAX
 from vacnet.machines.spec import parse_machine_id
 from vacnet.paths import exists
 
@@ -58,9 +59,9 @@ class PendingEpilogs:
         is_new = not exists(self.folder)
         self.folder.mkdir(mode=0o700, exist_ok=True)
         write_atomically(self.folder / machine_id, msgspec.json.encode(epilog) + b"\n", 0o600, durable=True)
-        for folder in (self.folder, *([self.folder.parent] if is_new else [])):
-            with _opened(folder, os.O_RDONLY) as handle:
-                os.fsync(handle)
+        sync(self.folder)
+        if is_new:
+            sync(self.folder.parent)
 
     def read(self, machine_id: str) -> PendingEpilog | None:
         """Return None if there is no file."""

@@ -26,9 +26,10 @@ from vacnet.config.reader import show_value
 from vacnet.config.sections import VacQuerySettings
 from vacnet.factory.control.answers import FactoryAnswers
 from vacnet.factory.host import boot_seconds
-from vacnet.factory.udp import Endpoint, ListenError
+from vacnet.factory.udp import Endpoint
 from vacnet.factory.vacquery.messages import Query, Status, answers, parse_query
 from vacnet.gossip.messages import Address
+from vacnet.host.udp_socket import ListenError
 from vacnet.problems import Problem
 from vacnet.throttle import Throttle
 from vacnet.view.space import view_of

@@ -5,8 +5,9 @@ from msgspec.structs import replace
 from tests.builders import make_settings
 from vacnet.config.model import Model
 from vacnet.factory.drivers import Drivers
-from vacnet.factory.settings import UNLIMITED, for_agent
+from vacnet.factory.settings import for_agent
 from vacnet.fetch.fetcher import Fetcher
+from vacnet.host.settings import UNLIMITED
 
 PROJECT = '[runtimes.openstack]\ncloud = "now"\n'
 

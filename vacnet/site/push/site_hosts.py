@@ -1,0 +1,66 @@
+"""The hosts of a site as destinations of a push, with those that must first be set up or upgraded."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+
+from vacnet.site.hosts import Host, Site
+from vacnet.site.push.destination import Destination
+from vacnet.site.push.program import program
+from vacnet.site.setup import install
+from vacnet.site.ssh.login import BARE, Login, log_in
+from vacnet.site.ssh.side_by_side import Failure
+
+
+class SiteHosts:
+    """This host and the others. `close` it after use."""
+
+    def __init__(self, site: Site) -> None:
+        self._site, self._installs = site, install.Plan()
+        self._program = program()
+        self._of = {
+            host: Destination(host.name, partial(self._log_in, host)) for host in (site.own, *site.others)
+        }
+        self.all = tuple(self._of.values())
+        self.own, self.others = self.all[0], self.all[1:]
+
+    def close(self) -> None:
+        for destination in self.all:
+            destination.close()
+
+    def _log_in(self, host: Host) -> Login:
+        return log_in(self._site, host, self._program, is_new=self._of[host].is_new)
+
+    def plan_installs(self, package: Path | None) -> list[str]:
+        """Look at the hosts that turned out to be bare; return a line for each thing to install."""
+        bare = [host for host, one in self._of.items() if one.error and one.error.problem.code in BARE]
+        if bare or package:
+            self._installs = install.plan_installs(self._site, bare, package)
+            self._note(self._installs.problems)
+            for host in self._installs.new:
+                self._of[host].error, self._of[host].is_new = None, True
+        return self._installs.lines()
+
+    def upgrade(self, on_upgraded: install.OnUpgraded) -> bool:
+        """Upgrade the hosts with an older release, and return whether all have come back."""
+        if self._installs.older:
+            self.close()  # the new release must check the settings
+        self._note(failed := install.upgrade(self._site, self._installs, on_upgraded))
+        return not failed
+
+    def prepare(self) -> list[Destination]:
+        """Set the new hosts up as far as is needed to push to them, and return them."""
+        self._note(install.prepare(self._site, self._installs))
+        return [self._of[host] for host in self._installs.new]
+
+    def start(self) -> None:
+        """Start the factories of the new hosts that have got the settings."""
+        ready = [host for host in self._installs.new if (one := self._of[host]).is_compared and not one.error]
+        if ready:
+            self._note(install.start(self._site, ready))
+
+    def _note(self, errors: Mapping[Host, Failure]) -> None:
+        for host, error in errors.items():
+            self._of[host].error = error

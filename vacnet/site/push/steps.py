@@ -1,0 +1,121 @@
+"""Carries out a plan: all hosts stage and check the new tree, and only then does any of them switch."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+
+from vacnet.api.client import ClientError
+from vacnet.command_errors import CommandError
+from vacnet.config.text import clean
+from vacnet.site.push.contents import Contents
+from vacnet.site.push.destination import Destination, on_each
+from vacnet.site.push.far.check import REFUSED
+from vacnet.site.push.far.end import OVERTAKEN, tree_name
+from vacnet.site.push.far.messages import PIECE_BYTES, Begin, Discard, Stage, Switch, Write
+from vacnet.site.push.plan import Plan
+from vacnet.site.ssh.side_by_side import side_by_side
+
+STOPS_ALL = frozenset({REFUSED, OVERTAKEN.code, "push.no-owner", "push.changed"})
+"""Errors that are about the push itself. After any other, only that host is left out."""
+
+
+class Steps:
+    """The steps of one push."""
+
+    def __init__(self, plan: Plan, contents: Contents) -> None:
+        self._plan, self._contents = plan, contents
+        self._names = {host: tree_name(plan.push.generation) for host in plan.due}
+
+    def stage(self) -> bool:
+        """Bring the tree to the hosts, and let them check it. Return whether they may switch."""
+        on_each(self._plan.due, self._stage, "checking")
+        return self._plan.own.error is None and not any(map(_stops_all, self._plan.due))
+
+    def switch(self) -> bool:
+        """Put the tree in force; return False if another push was faster.
+
+        One host switches before all others. Two pushes at once choose the same one, so only one goes on.
+        """
+        plan, own = self._plan, self._plan.own
+        ahead = sorted((host for host in plan.due if host is not own), key=lambda host: host.name)
+        for host in ahead:
+            on_each([host], self._switch, "switching")
+            if _stops_all(host):
+                return False
+            if host.has_switched:
+                break
+        if own in plan.due and self._concerns_own():
+            on_each([own], self._switch, "switching")
+        on_each([host for host in ahead if not host.has_switched], self._switch, "switching")
+        return True
+
+    def discard(self) -> None:
+        """Remove what was staged but is not in force. What stays behind, a later push removes."""
+
+        def discard(host: Destination) -> None:
+            with suppress(ClientError, CommandError):
+                host.ask(Discard(self._names[host]))
+            host.close()
+
+        if left := [host for host in self._plan.due if not host.has_switched and host.error is None]:
+            side_by_side(left, discard, "tidying up")
+
+    def _concerns_own(self) -> bool:
+        """A push that no other host has taken stays an edit of this host, so that none is said to lack it."""
+        plan = self._plan
+        is_taken = not plan.others or any(host.error is None for host in plan.others)
+        return is_taken or bool(plan.own.survey.differing) or plan.own.survey.is_interrupted
+
+    def _stage(self, host: Destination) -> None:
+        plan, name, survey = self._plan, self._names[host], host.survey
+        begin = Begin(
+            name=name,
+            wanted=host.wanted,
+            seen=survey.seen,
+            push=plan.push,
+            history=plan.history,
+            contents=plan.contents,
+            keeps_old=keeps_old(plan, host),
+        )
+        missing = set(host.ask(begin).missing).intersection(plan.contents)
+        try:
+            for pieces in _batches(self._contents.pieces(missing)):
+                host.ask(Write(name, tuple(pieces)))
+        except CommandError:
+            host.ask(Discard(name))
+            raise
+        host.warnings = tuple(map(clean, host.ask(Stage(name)).warnings))
+
+    def _switch(self, host: Destination) -> None:
+        host.old_tree = clean(host.ask(Switch(self._names[host], self._plan.push.id)).old_tree)
+        host.has_switched = True
+
+
+def keeps_old(plan: Plan, host: Destination) -> bool:
+    """Return whether a host has files that no undo brings back, so that its old tree must stay."""
+    survey = host.survey
+    is_in_history = survey.history is not None and any(
+        one.tree == survey.history.tree for one in plan.history.versions
+    )
+    was_overwritten = survey.push is not None and any(
+        one.push.id == survey.push.id for one in plan.overwritten
+    )
+    is_lost = bool(survey.edited) or (was_overwritten and not is_in_history)
+    return bool(survey.differing) and (is_lost or host is plan.own)
+
+
+def _stops_all(host: Destination) -> bool:
+    return host.error is not None and host.error.problem.code in STOPS_ALL
+
+
+def _batches(pieces: Iterable[tuple[str, bytes]]) -> Iterator[Sequence[tuple[str, bytes]]]:
+    batch, size = [], 0
+    for piece in pieces:
+        batch.append(piece)
+        size += len(piece[1]) + len(piece[0])
+        if size >= PIECE_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch

@@ -1,0 +1,1 @@
+"""Sets up new hosts, and upgrades the package on others."""

@@ -1,0 +1,1 @@
+"""Runs programs on other hosts, through the admin's own ssh."""
