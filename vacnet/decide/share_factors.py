@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -143,18 +143,29 @@ def _lags(parties: Sequence[_Party], capacity: float) -> list[float]:
     if len(parties) == 1 or not any(one.had for one in parties):
         return [0.0] * len(parties)
     per_part = sum(one.has for one in parties) / (sum(one.part for one in parties if one.has) or 1.0)
-    most = [float(one.has >= TAKES_PART * one.part * per_part) for one in parties]
+    ceilings = [1.0 if one.has >= TAKES_PART * one.part * per_part else 0.0 for one in parties]
 
-    def lag(one: _Party, scale: float, most: float = 1.0) -> float:
+    def lag(one: _Party, scale: float, ceiling: float = 1.0) -> float:
         unit = FULL_LAG * one.part * capacity or 1.0
-        return max(-1.0, min(most, (one.promised - scale * one.had) / unit))
+        return max(-1.0, min(ceiling, (one.promised - scale * one.had) / unit))
 
+    def total_lag(scale: float) -> float:
+        return sum(one.had * lag(one, scale, ceiling) for one, ceiling in zip(parties, ceilings, strict=True))
+
+    even_scale = _bisect_scale(total_lag)
+    return [lag(one, even_scale) for one in parties]
+
+
+def _bisect_scale(total_lag: Callable[[float], float]) -> float:
+    """Return the scale at which the total lag turns negative; it falls as the scale grows."""
     low, high = 0.0, SCALE_MAX
     for _ in range(SCALE_STEPS):
-        scale = (low + high) / 2
-        total = sum(one.had * lag(one, scale, top) for one, top in zip(parties, most, strict=True))
-        low, high = (scale, high) if total >= 0 else (low, scale)
-    return [lag(one, high) for one in parties]
+        middle = (low + high) / 2
+        if total_lag(middle) >= 0:
+            low = middle
+        else:
+            high = middle
+    return high
 
 
 def rounds_down(factor: float, seconds_since_start: float) -> bool:

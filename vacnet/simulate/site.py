@@ -196,11 +196,13 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
 
     def targets_at(self, seconds: float) -> tuple[Target, ...]:
         """Return the targets with their shares at a time."""
-        return tuple(
-            replace(target, target_share=share) if share != target.target_share else target
-            for target in self.targets
-            for share in [self.share_at(target, seconds)]
-        )
+        return tuple(self._target_at(target, seconds) for target in self.targets)
+
+    def _target_at(self, target: Target, seconds: float) -> Target:
+        share = self.share_at(target, seconds)
+        if share == target.target_share:
+            return target  # agents would take a copy for a new definition
+        return replace(target, target_share=share)
 
     def share_at(self, target: Target, seconds: float) -> float:
         changes = self.target_shares.get(target.name, ())

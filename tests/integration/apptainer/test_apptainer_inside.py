@@ -54,7 +54,8 @@ async def test_a_process_and_a_container_start_one(root, image, sandbox):
     try:
         spec = site.spec(_inside(image), mounts=shown, allow_containers=True)
         status = await site.run(spec)
-        assert (status.exit_code, site.console(spec).splitlines()[-1:]) == (0, ["from inside"])
+        assert status.exit_code == 0
+        assert site.console(spec).splitlines()[-1:] == ["from inside"]
     finally:
         await site.close()
 
@@ -96,7 +97,8 @@ async def test_config_check_warns_exactly_where_proc_sys_is_writable(root, image
         lines = site.console(spec).splitlines()
     finally:
         await site.close()
-    assert ("writable" in lines, lines[-1]) == (is_open, "from inside")
+    assert ("writable" in lines) == is_open
+    assert lines[-1] == "from inside"
     settings = replace(make_settings(), docker=site.settings, targets=(spec.target,))
     problems = await asyncio.to_thread(list, check_isolation(settings))
     assert [one.code for one in problems] == ["containers.root-of-host"] * is_open

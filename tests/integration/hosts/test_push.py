@@ -90,15 +90,15 @@ def test_a_push_and_its_undo_reach_an_old_release_a_login_with_sudo_and_a_second
     set_version(first, 2)
     first.write(f"{CONFIG}/conf.d/a.toml", APP.format(2).replace("app", "added"))
     first.write(f"{CONFIG}/files/added/run.sh", "#!/bin/sh\n", 0o750)
-    assert (push(first), versions(site), version(double, f"{CONFIG}-second")) == ((0, {}), [2] * 4, 2)
+    assert push(first) == (0, {})
+    assert versions(site) == [2] * 4
+    assert version(double, f"{CONFIG}-second") == 2
     assert strict.shell(f"stat -c '%U %a' {CONFIG}/files/added/run.sh") == "root 750\n"
     until(lambda: in_force_on_old() == "added", SECONDS, "the old factory has the new target")
     until(lambda: bool(pushes_logged(strict)), SECONDS, "the push is logged")
 
-    assert (push(double, "--undo"), versions(site)) == (
-        (Exit.NO_PERMISSION, {"seco": "host.unconfirmed"}),
-        [1] * 4,
-    )
+    assert push(double, "--undo") == (Exit.NO_PERMISSION, {"seco": "host.unconfirmed"})
+    assert versions(site) == [1] * 4
     until(lambda: in_force_on_old() == "app", SECONDS, "the old factory has lost it")
     until(lambda: len(pushes_logged(strict)) == 2, SECONDS, "the undo is logged")
     told = [(one["by"], one["undo"], one["changed"]) for one in pushes_logged(strict)]
@@ -123,7 +123,8 @@ def test_an_option_that_an_old_release_lacks_stops_the_push_on_all_hosts(site):
     old.install("45ed7499")
     set_version(first, 2)
     first.write(f"{CONFIG}/conf.d/new.toml", '[defaults]\nstop_signal = "SIGINT"\n')
-    assert (push(first), versions(site)) == ((Exit.BAD_SETTINGS, {"wn02": "push.refused"}), [2, 1, 1, 1])
+    assert push(first) == (Exit.BAD_SETTINGS, {"wn02": "push.refused"})
+    assert versions(site) == [2, 1, 1, 1]
 
 
 def test_hosts_that_are_down_or_full_keep_their_settings_and_catch_up(site):
@@ -135,12 +136,15 @@ def test_hosts_that_are_down_or_full_keep_their_settings_and_catch_up(site):
     for free_bytes in (0, 150_000):  # room for nothing, and for receiving but not for staging
         full.fill_disk(free_bytes)
         assert push(first) == (Exit.FAILED, {"wn02": "ssh.failed", "wn03": "push.disk-full"})
-        assert (version(full), full.path(f"{CONFIG}/.push").exists()) == (1, False)
+        assert version(full) == 1
+        assert not full.path(f"{CONFIG}/.push").exists()
         full.path(FILLER).unlink()
     down.boot()
     assert versions(site) == [2, 1, 1, 2]
-    assert (push(first), versions(site)) == ((0, {}), [2] * 4)
-    assert (push(first, "--undo"), versions(site)) == ((0, {}), [1] * 4)
+    assert push(first) == (0, {})
+    assert versions(site) == [2] * 4
+    assert push(first, "--undo") == (0, {})
+    assert versions(site) == [1] * 4
 
 
 def test_mounts_are_neither_moved_nor_emptied(site):
@@ -151,7 +155,8 @@ def test_mounts_are_neither_moved_nor_emptied(site):
     for number in (2, 3, 4):
         set_version(first, number)
         assert push(first) == (Exit.FAILED, {"wn02": "push.mount"})
-    assert (versions(site), user.shell("/bin/sh /run/machine/run.sh")) == ([4, 1, 4, 4], "1\n")
+    assert versions(site) == [4, 1, 4, 4]
+    assert user.shell("/bin/sh /run/machine/run.sh") == "1\n"
 
 
 def test_of_two_pushes_at_once_at_most_one_reaches_the_other_hosts(site):
@@ -163,7 +168,8 @@ def test_of_two_pushes_at_once_at_most_one_reaches_the_other_hosts(site):
     both = [subprocess.Popen(host.command(*PUSH), **quiet) for host in (first, second)]
     assert [one.wait(SECONDS) for one in both] == [Exit.FAILED] * 2  # each leaves the other's edit alone
     assert versions(site) in ([2, 3, 2, 2], [2, 3, 3, 3])
-    assert (push(first, "--force"), versions(site)) == ((0, {}), [2] * 4)
+    assert push(first, "--force") == (0, {})
+    assert versions(site) == [2] * 4
 
 
 @pytest.mark.timeout(900)
@@ -175,7 +181,8 @@ def test_a_push_that_is_killed_at_any_step_leaves_whole_hosts_and_can_be_repeate
         now = versions(site)
         assert set(now) <= {new - 1, new}
         seen.add((done.returncode == 0, len(set(now[1:]))))
-        assert (push(first), versions(site)) == ((0, {}), [new] * 4)
+        assert push(first) == (0, {})
+        assert versions(site) == [new] * 4
     assert seen == {(False, 1), (False, 2), (True, 1)}
 
 

@@ -108,19 +108,22 @@ def here(short_path):
 def test_a_log_comes_unchanged_through_a_login_shell_that_prints_something(vacnet, ssh, here):
     path = ssh(f"echo welcome; printf 'no end of line'; exec {RELAY}")
     done = vacnet("logs", MACHINE, "--factory", "vac01", socket=here, **path)
-    assert (done.returncode, done.stdout.encode()) == (0, LOG)
+    assert done.returncode == 0
+    assert done.stdout.encode() == LOG
 
 
 def test_several_requests_share_one_login(vacnet, ssh, here, tmp_path):
     path = ssh(f"echo login >>{tmp_path}/logins; exec {RELAY}")
     done = vacnet("events", "--factory", "vac01", "--json", socket=here, **path)
-    assert (len(done.stdout.splitlines()) > 1, (tmp_path / "logins").read_text()) == (True, "login\n")
+    assert len(done.stdout.splitlines()) > 1
+    assert (tmp_path / "logins").read_text() == "login\n"
 
 
 def test_no_order_goes_to_a_factory_with_another_name(vacnet, ssh, here):
     done = vacnet("undrain", "vac09,vac10", "--json", socket=here, **ssh(f"exec {RELAY}"))
     first, _ = json.loads(done.stdout)["hosts"]
-    assert (done.returncode != 0, first["problem"]["code"]) == (True, "relay.no-factory")
+    assert done.returncode != 0
+    assert first["problem"]["code"] == "relay.no-factory"
 
 
 @pytest.mark.parametrize(

@@ -68,9 +68,13 @@ def test_owners_go_by_name_and_the_owner_of_the_settings_is_that_of_each_host(si
     assert site.deploy(2) == {}
     for host in (second, third):
         file = host / "files/app/for-daemon"
-        assert (file.owner(), file.group(), file.stat().st_mode & 0o7777) == ("daemon", "bin", 0o4750)
+        assert file.owner() == "daemon"
+        assert file.group() == "bin"
+        assert file.stat().st_mode & 0o7777 == 0o4750
     assert [(one / "conf.d/app.toml").owner() for one in (second, third)] == ["root", "nobody"]
-    assert (site.push(), site.push(on=third), site.generations()) == ({}, {}, [1, 1, 1])
+    assert site.push() == {}
+    assert site.push(on=third) == {}
+    assert site.generations() == [1, 1, 1]
 
 
 def test_what_belongs_to_one_host_is_neither_sent_nor_removed(site):
@@ -88,7 +92,9 @@ def test_what_belongs_to_one_host_is_neither_sent_nor_removed(site):
         own[host] = dict.fromkeys(paths, f"# {name}\n")
         for path, text in own[host].items():
             write(host / path, text)
-    assert (site.deploy(2), site.deploy(3, on=site.hosts[1]), site.push("--undo")) == ({}, {}, {})
+    assert site.deploy(2) == {}
+    assert site.deploy(3, on=site.hosts[1]) == {}
+    assert site.push("--undo") == {}
     assert site.versions() == [2, 2, 2]
     for host in site.hosts:
         files = {path: text.decode() for path, (_, text) in listing(host).items() if text}
@@ -124,7 +130,8 @@ def test_the_folder_of_a_hosts_own_target_is_not_sent_when_the_target_is_gone(pu
     assert pushed.deploy(4) == pushed.deploy(5) == {}
     assert [path for path in listing(second) if "mine" in path] == []
     write(first / "conf.d/mine.toml", APP.format(1).replace("app", "mine"))
-    assert (pushed.push(), (second / "files/mine/secret").exists()) == ({}, True)
+    assert pushed.push() == {}
+    assert (second / "files/mine/secret").exists()
 
 
 def test_a_hosts_own_target_in_a_shared_folder_leaves_the_shared_files_shared(site):
@@ -158,7 +165,9 @@ def test_git_directories_and_other_users_files_stay_as_they_are(pushed):
         return listing(second), {path: (second / path).lstat()[4:6] for path in listing(second)}
 
     before = described()
-    assert (pushed.deploy(3), pushed.push("--undo"), described()) == ({}, {}, before)
+    assert pushed.deploy(3) == {}
+    assert pushed.push("--undo") == {}
+    assert described() == before
 
 
 def test_a_key_is_not_sent_when_its_option_is_gone(site):
@@ -178,7 +187,8 @@ def test_a_file_that_no_push_has_brought_stays_even_in_a_directory_that_goes(pus
     write(second / "files/old/log", "mine")
     write(third / "files/old/__pycache__/a.pyc", "compiled")
     shutil.rmtree(first / "files/old")
-    assert (pushed.push("--force"), pushed.push()) == ({}, {})
+    assert pushed.push("--force") == {}
+    assert pushed.push() == {}
     assert [one.name for one in (second / "files/old").iterdir()] == ["log"]
     assert not (third / "files/old").exists()
 
@@ -193,7 +203,8 @@ def test_a_token_that_is_renewed_between_check_and_switch_is_kept(pushed):
             token.with_name("new.local").rename(token)
 
     pushed.before_request = renew
-    assert (pushed.deploy(3), token.read_text()) == ({}, "new")
+    assert pushed.deploy(3) == {}
+    assert token.read_text() == "new"
 
 
 def test_a_directory_that_nobody_may_write_is_replaced_and_tidied_away(site):
@@ -209,13 +220,16 @@ def test_a_directory_that_nobody_may_write_is_replaced_and_tidied_away(site):
 def test_a_host_without_the_folders_gets_them(site):
     for folder in ("conf.d", "files"):
         shutil.rmtree(site.hosts[2] / folder)
-    assert (site.deploy(2), site.versions()) == ({}, [2, 2, 2])
+    assert site.deploy(2) == {}
+    assert site.versions() == [2, 2, 2]
 
 
 def test_hosts_that_cannot_stay_logged_in_log_in_again(site, monkeypatch):
-    assert (site.deploy(2), site.logins) == ({}, 3)
+    assert site.deploy(2) == {}
+    assert site.logins == 3
     monkeypatch.setattr(destination, "OPEN_MAX", 1)
-    assert (site.deploy(3), site.versions()) == ({}, [3, 3, 3])
+    assert site.deploy(3) == {}
+    assert site.versions() == [3, 3, 3]
     assert site.logins > 6
 
 
@@ -241,7 +255,8 @@ vacuum_pipe_url = "https://vo.example.org/pipe?token=hunter2"
     (first / "files/app/run.sh").chmod(0o750)
     write(second / "conf.d/stray.toml", "# stray\n")
     done = pushed.run("--yes")
-    assert (done.returncode, "hunter2" in done.stdout + done.stderr) == (0, False)
+    assert done.returncode == 0
+    assert "hunter2" not in done.stdout + done.stderr
     check_wording(done)
 
 
@@ -249,12 +264,15 @@ def test_a_dry_run_a_no_and_a_missing_terminal_change_nothing(site, monkeypatch)
     set_version(site.hosts[0], 2)
     before = everything(site)
     check_wording(dry := site.run("--dry-run"))
-    assert (dry.returncode, site.run().returncode) == (Exit.OK, Exit.WRONG_USE)
+    assert dry.returncode == Exit.OK
+    assert site.run().returncode == Exit.WRONG_USE
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     monkeypatch.setattr(run, "ask", lambda _question: False)
-    assert (site.run().returncode, everything(site)) == (Exit.FAILED, before)
+    assert site.run().returncode == Exit.FAILED
+    assert everything(site) == before
     monkeypatch.setattr(run, "ask", lambda _question: True)
-    assert (site.run().returncode, site.versions()) == (Exit.OK, [2, 2, 2])
+    assert site.run().returncode == Exit.OK
+    assert site.versions() == [2, 2, 2]
 
 
 # --- what is refused ------------------------------------------------------------------------------------
@@ -267,7 +285,8 @@ def test_no_host_switches_if_one_refuses_the_settings(pushed, words):
     main.write_text(main.read_text() + "[defaults]\nmax_processors = 0\n")
     set_version(first, 3)
     before = everything(pushed)
-    assert (pushed.push(*words), everything(pushed)) == ({"wn3": "push.refused"}, before)
+    assert pushed.push(*words) == {"wn3": "push.refused"}
+    assert everything(pushed) == before
     assert pushed.run("--yes").returncode == Exit.BAD_SETTINGS
 
 
@@ -285,8 +304,10 @@ def test_settings_that_put_other_hosts_in_reserve_are_refused(pushed):
 def test_errors_on_this_host_end_the_push_before_any_login_and_can_be_undone(pushed):
     write(pushed.hosts[0] / "conf.d/app.toml", "[targets")
     pushed.logins = 0
-    assert (pushed.run("--yes").returncode, pushed.logins) == (Exit.BAD_SETTINGS, 0)
-    assert (pushed.push("--undo"), pushed.versions()) == ({}, [2, 2, 2])
+    assert pushed.run("--yes").returncode == Exit.BAD_SETTINGS
+    assert pushed.logins == 0
+    assert pushed.push("--undo") == {}
+    assert pushed.versions() == [2, 2, 2]
 
 
 def test_a_change_that_needs_a_restart_is_named(pushed):
@@ -303,8 +324,11 @@ def test_an_edit_by_hand_is_overwritten_only_by_force_and_then_kept(pushed, edit
     edit(second / "files/app/run.sh")
     edited = listing(second)
     assert pushed.deploy(3) == {"wn2": "push.edited"}
-    assert (listing(second), listing(third)) == (edited, listing(first))
-    assert (pushed.push("--force"), pushed.versions(), pushed.generations()) == ({}, [3, 3, 3], [2, 2, 2])
+    assert listing(second) == edited
+    assert listing(third) == listing(first)
+    assert pushed.push("--force") == {}
+    assert pushed.versions() == [3, 3, 3]
+    assert pushed.generations() == [2, 2, 2]
     kept = pushed.kept(second)
     assert [pushed.deploy(number) for number in (4, 5, 6)] == [{}, {}, {}]
     assert listing(kept) == edited
@@ -312,7 +336,8 @@ def test_an_edit_by_hand_is_overwritten_only_by_force_and_then_kept(pushed, edit
 
 def test_an_edit_that_this_host_has_too_is_no_obstacle(pushed):
     set_version(pushed.hosts[1], 3)
-    assert (pushed.deploy(3), pushed.versions()) == ({}, [3, 3, 3])
+    assert pushed.deploy(3) == {}
+    assert pushed.versions() == [3, 3, 3]
 
 
 def test_a_newer_push_is_overwritten_only_by_force_and_an_undo_brings_it_back(pushed):
@@ -323,10 +348,14 @@ def test_a_newer_push_is_overwritten_only_by_force_and_an_undo_brings_it_back(pu
     for number in (2, 4):
         set_version(first, number)
         done = pushed.run("--yes")
-        assert (done.returncode, pushed.versions()) == (Exit.FAILED, [number, 3, 3])
+        assert done.returncode == Exit.FAILED
+        assert pushed.versions() == [number, 3, 3]
     check_wording(done)
-    assert (pushed.push("--force"), pushed.versions(), pushed.generations()) == ({}, [4, 4, 4], [3, 3, 3])
-    assert (pushed.push("--undo"), pushed.versions()) == ({}, [3, 3, 3])
+    assert pushed.push("--force") == {}
+    assert pushed.versions() == [4, 4, 4]
+    assert pushed.generations() == [3, 3, 3]
+    assert pushed.push("--undo") == {}
+    assert pushed.versions() == [3, 3, 3]
 
 
 def test_a_push_of_a_lower_generation_that_this_host_never_got_is_not_overwritten(
@@ -340,13 +369,15 @@ def test_a_push_of_a_lower_generation_that_this_host_never_got_is_not_overwritte
         == site.deploy(4, "wn2")
     )
     assert site.generations() == [3, 3, 2, 2]
-    assert (site.run("--yes").returncode, site.versions()) == (Exit.FAILED, [4, 4, 2, 2])
+    assert site.run("--yes").returncode == Exit.FAILED
+    assert site.versions() == [4, 4, 2, 2]
 
 
 def test_a_host_that_has_missed_more_pushes_than_are_remembered_is_only_behind(pushed, monkeypatch):
     monkeypatch.setattr(plan, "EARLIER_MAX", 2)
     assert [pushed.deploy(number, "wn2") for number in (3, 4, 5)] == [{}, {}, {}]
-    assert (pushed.push(), pushed.versions()) == ({}, [5, 5, 5])
+    assert pushed.push() == {}
+    assert pushed.versions() == [5, 5, 5]
 
 
 @pytest.mark.parametrize("step", [Stage, Switch])
@@ -356,7 +387,8 @@ def test_an_edit_during_the_push_is_not_overwritten(pushed, step):
             set_version(pushed.hosts[1], 9)
 
     pushed.before_request = edit
-    assert (pushed.deploy(3), pushed.versions()) == ({"wn2": "push.overtaken"}, [3, 9, 2])
+    assert pushed.deploy(3) == {"wn2": "push.overtaken"}
+    assert pushed.versions() == [3, 9, 2]
 
 
 def test_of_two_pushes_at_once_only_one_switches_any_host(tmp_path, vacnet, monkeypatch):
@@ -366,15 +398,18 @@ def test_of_two_pushes_at_once_only_one_switches_any_host(tmp_path, vacnet, monk
     set_version(first, 2)
     set_version(second, 3)
     with site.staged(first) as one, site.staged(second) as other:
-        assert (other.switch(), one.switch()) == (True, False)
-    assert (site.versions(), site.generations()) == ([2, 3, 3, 3, 3], [1, 2, 2, 2, 2])
+        assert other.switch() is True
+        assert one.switch() is False
+    assert site.versions() == [2, 3, 3, 3, 3]
+    assert site.generations() == [1, 2, 2, 2, 2]
 
 
 def test_a_folder_that_is_a_link_is_sent_but_not_replaced(site, tmp_path):
     for host in site.hosts[:2]:
         (host / "files").rename(tmp_path / f"{host.name}-files")
         (host / "files").symlink_to(tmp_path / f"{host.name}-files")
-    assert (site.deploy(2), site.versions()) == ({"wn2": "push.link"}, [2, 1, 2])
+    assert site.deploy(2) == {"wn2": "push.link"}
+    assert site.versions() == [2, 1, 2]
 
 
 # --- no way out of the settings -------------------------------------------------------------------------
@@ -406,17 +441,16 @@ def test_a_hosts_own_files_are_not_moved_through_a_new_link(pushed, tmp_path):
     write(second / "files/lib/key.local", "mine")
     (first / "files/lib").symlink_to(tmp_path / "outside")
     assert pushed.push("--force") == {"wn2": "push.in-the-way"}
-    assert (list((tmp_path / "outside").iterdir()), (second / "files/lib/key.local").read_text()) == (
-        [],
-        "mine",
-    )
+    assert list((tmp_path / "outside").iterdir()) == []
+    assert (second / "files/lib/key.local").read_text() == "mine"
 
 
 def test_a_relative_link_in_conf_d_is_checked_where_it_will_lead(pushed):
     for host in pushed.hosts[:2]:
         write(host / "available/more.toml", "[defaults]\ngrace_seconds = 5\n")
     (pushed.hosts[0] / "conf.d/more.toml").symlink_to("../available/more.toml")
-    assert (pushed.push(), pushed.push("wn2")) == ({"wn3": "push.refused"}, {})
+    assert pushed.push() == {"wn3": "push.refused"}
+    assert pushed.push("wn2") == {}
 
 
 # --- hosts that are down --------------------------------------------------------------------------------
@@ -426,16 +460,16 @@ def test_a_host_that_was_down_is_named_and_catches_up_without_a_new_generation(p
     pushed.down = {pushed.hosts[1]}
     set_version(pushed.hosts[0], 3)
     done = pushed.run("--yes")
-    assert (done.returncode, pushed.versions()) == (Exit.NO_DAEMON, [3, 2, 3])
+    assert done.returncode == Exit.NO_DAEMON
+    assert pushed.versions() == [3, 2, 3]
     check_wording(done)
     pushed.down = set()
-    assert (pushed.push(on=pushed.hosts[2]), pushed.versions(), pushed.generations()) == (
-        {},
-        [3] * 3,
-        [2] * 3,
-    )
+    assert pushed.push(on=pushed.hosts[2]) == {}
+    assert pushed.versions() == [3] * 3
+    assert pushed.generations() == [2] * 3
     check_wording(pushed.run())
-    assert (pushed.push("--undo", on=pushed.hosts[1]), pushed.versions()) == ({}, [2, 2, 2])
+    assert pushed.push("--undo", on=pushed.hosts[1]) == {}
+    assert pushed.versions() == [2, 2, 2]
 
 
 @pytest.mark.parametrize("is_edited", [False, True])
@@ -450,11 +484,14 @@ def test_a_host_that_has_missed_the_first_push_keeps_its_edit_and_loses_what_was
     site.down = set()
     if is_edited:
         set_version(late, 9)
-        assert (site.push(), site.versions()) == ({"wn3": "push.edited"}, [2, 2, 9])
+        assert site.push() == {"wn3": "push.edited"}
+        assert site.versions() == [2, 2, 9]
         done = site.run("--yes", "--force")
         (kept,) = late.glob(".push/0-*")
-        assert (str(kept) in done.stdout, version(kept)) == (True, 9)
-    assert (site.push(), listing(late)) == ({}, listing(first))
+        assert str(kept) in done.stdout
+        assert version(kept) == 9
+    assert site.push() == {}
+    assert listing(late) == listing(first)
 
 
 def test_the_sites_first_push_does_not_overwrite_what_only_one_host_has(site):
@@ -465,6 +502,9 @@ def test_the_sites_first_push_does_not_overwrite_what_only_one_host_has(site):
 
 def test_a_first_push_that_reaches_nobody_can_be_repeated_and_then_undone(site):
     site.down = set(site.hosts[1:])
-    assert (len(site.deploy(2)), site.generations()) == (2, [0, 0, 0])
+    assert len(site.deploy(2)) == 2
+    assert site.generations() == [0, 0, 0]
     site.down = set()
-    assert (site.push(), site.push("--undo"), site.versions()) == ({}, {}, [1, 1, 1])
+    assert site.push() == {}
+    assert site.push("--undo") == {}
+    assert site.versions() == [1, 1, 1]

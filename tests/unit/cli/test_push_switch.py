@@ -108,14 +108,17 @@ while not select.select([0], [], [], 0)[0]:
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
         reader.stdout.readline()
         assert [site.deploy(number) for number in range(2, 12)] == [{}] * 10
-    assert (reader.returncode, version(second)) == (0, 11)
+    assert reader.returncode == 0
+    assert version(second) == 11
 
 
 def test_a_file_system_that_cannot_exchange_is_found_before_any_switch(site, monkeypatch):
     monkeypatch.setattr(switch, "_RENAME_EXCHANGE", 1 << 20)  # the kernel answers as NFS does
     steps = []
     site.before_request = lambda _name, request: steps.append(type(request))
-    assert (site.deploy(2), site.versions(), Switch in steps) == ({"wn2": "push.no-exchange"}, [2, 1], False)
+    assert site.deploy(2) == {"wn2": "push.no-exchange"}
+    assert site.versions() == [2, 1]
+    assert Switch not in steps
 
 
 def test_a_request_waits_for_the_lock_only_so_long(site, monkeypatch):
@@ -160,7 +163,8 @@ def test_an_old_tree_stays_as_it_is_while_a_process_works_in_it(site):
         assert [site.deploy(number) for number in (3, 4, 5, 6)] == [{}] * 4
         assert trees(second) == ["2", "5", "6"]
         assert worker.communicate()[0].endswith(b"echo 2\n")
-    assert (site.deploy(7), trees(second)) == ({}, ["6", "7"])
+    assert site.deploy(7) == {}
+    assert trees(second) == ["6", "7"]
 
 
 def test_an_old_tree_stays_if_a_file_was_saved_in_it(site):
@@ -170,7 +174,9 @@ def test_an_old_tree_stays_if_a_file_was_saved_in_it(site):
     assert site.deploy(3) == {}
     write(old / "files/notes", "saved by a shell that was still here")
     os.utime(old / "files/notes", (later := (old / layout.RETIRED).stat().st_mtime + 1, later))
-    assert (site.deploy(4), site.deploy(5), trees(second)) == ({}, {}, ["2", "4", "5"])
+    assert site.deploy(4) == {}
+    assert site.deploy(5) == {}
+    assert trees(second) == ["2", "4", "5"]
 
 
 def test_what_a_killed_push_has_staged_is_removed_before_the_next_stages(site, monkeypatch):
@@ -178,9 +184,11 @@ def test_what_a_killed_push_has_staged_is_removed_before_the_next_stages(site, m
     assert site.push() == {}
     set_version(site.hosts[0], 2)
     with site.staged(site.hosts[0]):
-        assert (site.push("--dry-run"), trees(second)) == ({}, ["0", "1", "2"])
+        assert site.push("--dry-run") == {}
+        assert trees(second) == ["0", "1", "2"]
         monkeypatch.setattr(old_trees, "ABANDONED_SECONDS", -1)
-        assert (site.push("--dry-run"), trees(second)) == ({}, ["0", "1"])
+        assert site.push("--dry-run") == {}
+        assert trees(second) == ["0", "1"]
 
 
 def test_git_leaves_the_copies_of_secrets_alone(site):

@@ -131,7 +131,8 @@ def served(site):
 def test_a_listed_host_is_served_in_its_own_directory_at_the_listed_name_whatever_its_address(hosts):
     config = hosts.settings("wn02.test")
     site = hosts.find(("wn02.test", "192.0.2.66", "wn02.test", config), peers=["wn01.test", "wn02.test"])
-    assert (served(site), hosts.logins()) == (str(config), ["wn02.test"])
+    assert served(site) == str(config)
+    assert hosts.logins() == ["wn02.test"]
 
 
 def test_this_host_is_still_served_after_an_upgrade_has_removed_the_commands_python(hosts, monkeypatch):
@@ -260,7 +261,9 @@ def test_an_excluded_host_gets_no_login_under_another_name(hosts, listed, is_hea
         with pytest.raises(ClientError) as caught:
             log_in(site, host, SAYS_WHERE)
         assert caught.value.problem.code == "host.excluded"
-    assert (len(shut_out) + len(site.shut_out), hosts.logins(), other.excluded_as) == (1, [], "")
+    assert len(shut_out) + len(site.shut_out) == 1
+    assert hosts.logins() == []
+    assert other.excluded_as == ""
 
 
 def test_a_jump_host_sees_few_logins_at_a_time_and_ctrl_c_ends_them_all(hosts):
@@ -297,7 +300,8 @@ def test_ctrl_c_while_a_thread_starts_leaves_no_work_behind(monkeypatch):
         side_by_side(["wn02", "wn03"], worked_on.append, "testing")
     (thread,) = threads
     thread.join(60)
-    assert (thread.is_alive(), worked_on) == (False, [])
+    assert not thread.is_alive()
+    assert worked_on == []
 
 
 @pytest.mark.parametrize(("file", "is_given"), [("conf.d/a.local.toml", True), ("conf.d/a.toml", False)])
@@ -308,7 +312,8 @@ def test_a_new_host_gets_its_port_and_what_it_needs_of_this_hosts_own_settings(h
     facts = Facts(node="localhost", processors=96, installed="")
     text = new_settings.main_file(site, load_config(hosts.own).settings, site.others[0], facts, "wn02.test")
     written = tomllib.loads(text)
-    assert (written["factory"]["name"], written["factory"]["processors"]) == ("wn02.test", 96)
+    assert written["factory"]["name"] == "wn02.test"
+    assert written["factory"]["processors"] == 96
     assert written["space"] == {"name": "test", "listen": "0.0.0.0:9000"} | (
         {"exclude": ["old"]} if is_given else {}
     )

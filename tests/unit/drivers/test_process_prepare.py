@@ -57,7 +57,9 @@ def test_without_a_sandbox_the_program_is_executed_as_it_is(tmp_path):
     plan = _plan(_spec(tmp_path), _capabilities(tmp_path))
     assert plan["arguments"] == [f"{tmp_path}/user_data"]
     assert plan["environment"]["TMPDIR"] == str(tmp_path / "tmp")
-    assert (plan["niceness"], plan["disk_bytes"], plan["sandboxed"]) == (prepare.NICENESS, 2000, False)
+    assert plan["niceness"] == prepare.NICENESS
+    assert plan["disk_bytes"] == 2000
+    assert plan["sandboxed"] is False
 
 
 def test_where_the_kernel_holds_processors_nobody_is_nice(tmp_path):
@@ -71,7 +73,8 @@ def test_a_sandbox_hides_before_it_shows_and_the_program_comes_last(tmp_path):
         (directory / name).mkdir(parents=True)
     plan = _plan(_spec(directory), _capabilities(tmp_path, "/usr/bin/bwrap"))
     words = plan["arguments"]
-    assert (words[0], words[-2:]) == ("/usr/bin/bwrap", ["--", f"{directory}/user_data"])
+    assert words[0] == "/usr/bin/bwrap"
+    assert words[-2:] == ["--", f"{directory}/user_data"]
     assert words.index(f"{directory}/joboutputs") > words.index(str(tmp_path)) > words.index("/dev")
     assert "--unshare-net" not in words
     assert {"--unshare-pid", "--die-with-parent", "--new-session"} <= set(words)
@@ -116,7 +119,8 @@ def test_a_container_whose_root_may_not_give_any_group_still_runs_machines(tmp_p
 
     monkeypatch.setattr(os, "chown", chown)
     assert prepare._restrict_access(SOMEBODY, tmp_path)["uid"] == SOMEBODY["uid"]
-    assert (groups, tmp_path.stat().st_mode & 0o777) == ([SOMEBODY["gid"]], 0o710)
+    assert groups == [SOMEBODY["gid"]]
+    assert tmp_path.stat().st_mode & 0o777 == 0o710
 
 
 REACH = (
@@ -169,7 +173,7 @@ def _die(*_):
     raise KeyboardInterrupt
 
 
-def test_the_line_of_the_log_runs_the_program_as_its_keeper_would(tmp_path):
+def test_equivalent_command_sets_directory_and_environment(tmp_path):
     home = tmp_path / "a machine's"
     (home / "joboutputs").mkdir(parents=True)
     (home / "user_data").write_text('#!/bin/sh\n(pwd; env) >"$JOBOUTPUTS/seen"\n')
@@ -182,7 +186,7 @@ def test_the_line_of_the_log_runs_the_program_as_its_keeper_would(tmp_path):
 
 
 @pytest.mark.parametrize(("groups", "word"), [([4243, 4244], "--groups=4243,4244"), ([], "--clear-groups")])
-def test_the_line_gives_up_what_the_supervisor_gives_up(tmp_path, groups, word):
+def test_equivalent_command_drops_the_same_privileges_as_the_supervisor(tmp_path, groups, word):
     capabilities = Capabilities({**SOMEBODY, "groups": groups}, (), "", "", tmp_path)
     told = equivalent_command(_plan(_spec(tmp_path), capabilities))
     assert told.startswith(
