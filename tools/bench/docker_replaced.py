@@ -22,7 +22,7 @@ from tools.bench.figure import PARTS, Figure, quantile, quantiles
 from tools.bench.machines import docker_engine
 from tools.engine import import_tiny_image
 from tools.space import Space
-from tools.space.space import until
+from tools.waiting import until
 
 MORE_MS_MAX = 50.0
 """Than the engine's own start."""

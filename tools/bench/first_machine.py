@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tools.bench.figure import Figure, quantile
 from tools.space import Space
-from tools.space.space import until
+from tools.waiting import until
 
 RUNS = 5
 SECONDS_MAX = 2.0

@@ -20,7 +20,7 @@ from tools.bench.figure import Figure, quantiles
 from tools.bench.gossip_trace import Line, read_trace
 from tools.bench.serf import Agents
 from tools.space import Space
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.factory.host import boot_seconds
 
 FACTORIES = 20

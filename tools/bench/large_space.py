@@ -15,7 +15,7 @@ from pathlib import Path
 from tools.bench.crowd import Crowd
 from tools.bench.figure import ENCRYPTED_RATIO_MAX, Figure, cpu_seconds, encrypted, pss_mib, quantile
 from tools.space import Space, settings
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.answers import HoldOrder
 
 FACTORIES = 5_000

@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from tools.bench.programs import require_only_loopback
-from tools.space.space import free_ports, until
+from tools.space.space import free_ports
+from tools.waiting import until
 
 PATIENCE_SECONDS = 60.0
 

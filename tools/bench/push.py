@@ -18,7 +18,8 @@ from tests.integration.hosts.site import SECONDS, Site, booted_site
 from tools.bench.figure import Figure
 from tools.bench.programs import why_missing
 from tools.bench.table import BENCHES
-from tools.space.space import CHECKOUT, until
+from tools.space.space import CHECKOUT
+from tools.waiting import until
 
 HOSTS = 20
 PUSHES = 5

@@ -26,7 +26,7 @@ from tools.bench.serf import Agents
 from tools.bench.swarm import Swarm
 from tools.space import Member, Space
 from tools.space.settings import read_key
-from tools.space.space import until
+from tools.waiting import until
 
 PEERS = 60
 PSS_MIB_MAX = 35.0

@@ -14,7 +14,8 @@ from threading import Thread
 from typing import Self
 
 from tools.bench.programs import require_only_loopback, why_missing
-from tools.space.space import free_ports, until
+from tools.space.space import free_ports
+from tools.waiting import until
 
 PATIENCE_SECONDS = 60.0
 JOINED = "serf: EventMemberJoin: "

@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Self
 
 from tools.bench.programs import require_only_loopback, why_missing
-from tools.space.space import free_ports, until
+from tools.space.space import free_ports
+from tools.waiting import until
 
 PATIENCE_SECONDS = 60.0
 PATH = f"{os.environ['PATH']}:/usr/sbin"

@@ -21,7 +21,7 @@ from tests.integration.queues.shop import FACTORIES, Shop
 from tools.bench.figure import Figure
 from tools.bench.programs import why_missing
 from tools.bench.table import BENCHES
-from tools.space.space import until
+from tools.waiting import until
 
 PLACES = 12
 FLAGS = ("--disable-prefetch", "--without-mingle")

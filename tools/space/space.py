@@ -15,8 +15,7 @@ import shutil
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -25,6 +24,7 @@ from typing import Self
 
 from tools.space import settings
 from tools.space.factory import Factory
+from tools.waiting import until
 from vacnet import __version__
 from vacnet.config.site import Settings
 from vacnet.drivers.process import processes, system_calls
@@ -36,27 +36,12 @@ from vacnet.machines.driver import UnavailableError
 CHECKOUT = Path(__file__).parents[2]
 _BUG = re.compile(rb"(decision\.failed|decision\.unexplained|record\.not-replayed).{0,4000}", re.DOTALL)
 COMMAND = (sys.executable, "-c", "from vacnet.cli import main; main()", "run", "--config")
-POLL_SECONDS = 0.05
 STOP_SECONDS = 15.0
 """A factory that is asked to stop finishes its writes and says goodbye: a second at most."""
 PORTS = range(10_000, 32_768)
 """Linux gives higher ones to outgoing connections, which could take a port before its server binds it."""
 READY_SECONDS = 60.0
 """A factory answers within a second or two; sixty of them on two cores take longer."""
-
-
-def until(condition: Callable[[], bool], seconds: float, what: str) -> float:
-    """Wait for a condition; return how many seconds that took.
-
-    Raises:
-        TimeoutError: it did not hold within `seconds`; the text says what was waited for.
-    """
-    start = time.monotonic()
-    while not condition():
-        if time.monotonic() - start > seconds:
-            raise TimeoutError(f"waited {seconds:g} s in vain until {what}")
-        time.sleep(POLL_SECONDS)
-    return time.monotonic() - start
 
 
 def free_ports(count: int) -> list[int]:

@@ -19,9 +19,10 @@ from pathlib import Path
 import psutil
 
 from tools.engine import remove_cgroups
-from tools.space.space import CHECKOUT, until
+from tools.space.space import CHECKOUT
 from tools.testbed.network import CARD
 from tools.testbed.node import ENDED, PAUSED, RUNNING, Node, Plan, TestbedError
+from tools.waiting import until
 
 MARK = "VACNET_TESTBED"
 SUBNET = "10.213.200"

@@ -13,8 +13,9 @@ import sys
 from collections.abc import Iterator, Sequence
 
 from tools.space.settings import write_file
-from tools.space.space import CHECKOUT, until
+from tools.space.space import CHECKOUT
 from tools.testbed.node import Node, NodeRunner, Plan, TestbedError
+from tools.waiting import until
 
 CARD = "eth0"
 QUEUE = 1

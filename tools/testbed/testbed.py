@@ -15,7 +15,6 @@ from pathlib import Path
 import msgspec
 
 from tools.space.settings import write_file
-from tools.space.space import until
 from tools.testbed import network, settings
 from tools.testbed.containers import PATH, ContainerRunner, image
 from tools.testbed.inside.init import InitConfig, write_config
@@ -32,6 +31,7 @@ from tools.testbed.node import (
     Plan,
     TestbedError,
 )
+from tools.waiting import until
 from vacnet.api.client import ClientError
 
 READY_SECONDS = 120.0

@@ -11,7 +11,8 @@ from tests.integration.factory.test_drain import running, vacnet
 from tests.integration.process.process_site import busybox_image
 from tests.unit.fetch.certificates import write_site
 from tests.unit.fetch.test_tokens import jwt
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 
 pytestmark = [pytest.mark.engine("apptainer"), pytest.mark.engine("docker")]
 

@@ -18,7 +18,8 @@ from tests.integration.docker.tiny_registry import NAME, Registry
 from tests.integration.faults.truth import record_of
 from tools.engine import import_tiny_image
 from tools.space import settings
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 
 pytestmark = [pytest.mark.engine("apptainer"), pytest.mark.engine("docker")]
 

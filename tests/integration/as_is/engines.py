@@ -1,9 +1,9 @@
 """The engines of these tests, and machines whose output can be read at once on all of them."""
 
-import asyncio
-
 import pytest
 from msgspec.structs import replace
+
+from tools.waiting import eventually
 
 PLAIN = pytest.param("none", marks=pytest.mark.medium)
 BWRAP, APPTAINER, DOCKER = (
@@ -30,11 +30,10 @@ def said(spec):
 
 
 async def until_said(spec, line):
-    for _ in range(3000):
-        if line in said(spec):
-            return
-        await asyncio.sleep(0.01)
-    pytest.fail(f"{line!r} is not in {said(spec)}")
+    try:
+        await eventually(lambda: line in said(spec), seconds=120, poll_seconds=0.01)
+    except TimeoutError:
+        pytest.fail(f"{line!r} is not in {said(spec)}")
 
 
 def allow(spec, what):

@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.ci_runner.example import Example
 from tests.integration.ci_runner.forge_stand_ins import Forgejo, GitHub, GitLab
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = pytest.mark.medium
 

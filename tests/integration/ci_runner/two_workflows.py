@@ -29,6 +29,7 @@ from typing import Any
 from tests.engines.act import ACT
 from tests.integration.ci_runner import job_images
 from tests.integration.ci_runner.gitea_server import Gitea
+from tools import waiting
 
 PATIENCE_SECONDS = 1500.0
 """Enough for an emulated processor."""
@@ -149,10 +150,7 @@ def _edit(file: Path, changes: dict[str, str]) -> None:
 
 
 def until(condition: Callable[[], object], what: str, seconds: float = PATIENCE_SECONDS) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, f"in vain we waited until {what}"
-        time.sleep(1)  # polls: Gitea announces nothing, and more requests would slow an emulated guest
+    waiting.until(condition, seconds, what, poll_seconds=1)
 
 
 def _of_processes(name: str) -> dict[int, str]:
@@ -245,7 +243,7 @@ def play(host: Host, *, slow_gitea: bool) -> None:
 
     until(lambda: not any((host.directory / "numbers").iterdir()), "the epilogs have run")
     assert gitea.registrations() == 0
-    with suppress(AssertionError):  # the next line says what is left
+    with suppress(TimeoutError):  # the next line says what is left
         until(lambda: not any(_traces(directories).values()), "nothing is left", seconds=120)
     assert not any((left := _traces(directories)).values()), left
     assert not during["processes"] & {

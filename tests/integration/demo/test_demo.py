@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.leftovers import processes_that_mention
-from tools.space.space import until
+from tools.waiting import until
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from tests.engines.dockerd import Daemon
 from tests.leftovers import processes_that_mention
 from tools.demo import models
 from tools.demo.models import LEFT_OUT
-from tools.space.space import until
+from tools.waiting import until
 
 needs_engine = pytest.mark.engine("docker")
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.leftovers import processes_that_mention
 from tools.space import Member, Space, SpaceError
-from tools.space.space import until
+from tools.waiting import until
 
 PAYLOAD = "#!/bin/sh\nsleep 600\n"
 TARGET = """

@@ -22,7 +22,8 @@ import pytest
 from tests.engines.workers import WORKERS
 from tests.integration.pages.blocks import Block
 from tests.integration.pages.debian_hosts import SWITCH_ADDRESS, DebianHosts
-from tools.space.space import CHECKOUT, until
+from tools.space.space import CHECKOUT
+from tools.waiting import until
 
 MARKS = [pytest.mark.slow, *map(pytest.mark.engine, ("nspawn", "redis", "workers"))]
 SECONDS = 600.0

@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.deploy.celery_site import MARKS, SECONDS, bare_hosts
 from tests.integration.pages.blocks import ROOT, Block, blocks_of
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [*MARKS, pytest.mark.timeout(1800)]
 WELL = "vacnet health --space"

@@ -1,13 +1,14 @@
 """A keeper with a real record and real containers, which a test may take away and bring back."""
 
 import asyncio
-import random
 import uuid
 from collections import Counter
 from contextlib import asynccontextmanager
+from functools import partial
 from unittest.mock import patch
 
 from tests.integration.docker.docker_site import MIB, PATIENCE_SECONDS
+from tools.waiting import eventually
 from vacnet.agent.events import (
     Event,
     MachineEnded,
@@ -160,8 +161,5 @@ def stray(prefix):
     return found
 
 
-async def until(condition, what, seconds=PATIENCE_SECONDS):
-    """Wait for a condition that asks an engine, so not too often."""
-    async with asyncio.timeout(seconds):
-        while not await asyncio.to_thread(condition):  # noqa: ASYNC110 (an engine changes it, not we)
-            await asyncio.sleep(0.05 + 0.05 * random.random())
+until = partial(eventually, seconds=PATIENCE_SECONDS, poll_seconds=0.05, in_thread=True)
+"""For a condition that asks an engine."""

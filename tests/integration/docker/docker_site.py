@@ -6,12 +6,14 @@ import os
 import time
 import uuid
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import msgspec
 from docker import APIClient
 from docker.errors import NotFound
 
+from tools.waiting import eventually
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.docker.driver import DockerDriver
@@ -25,12 +27,7 @@ _NUMBERS = itertools.count(time.time_ns() // 1000 % 10**11)
 """Ids and names that no other run on the same engine has."""
 
 
-async def until(condition, what):
-    """Wait for a condition; fail with `what` was waited for."""
-    ends = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < ends, f"waited {PATIENCE_SECONDS:.0f} s in vain until {what}"
-        await asyncio.sleep(0.01)
+until = partial(eventually, seconds=PATIENCE_SECONDS, poll_seconds=0.01)
 
 
 class Site:

@@ -104,7 +104,7 @@ async def test_what_a_hanging_engine_made_after_we_gave_up_is_removed_when_it_sh
             await driver.start(spec)
     finally:
         os.kill(engine.pid, signal.SIGCONT)
-    await until(own_site.containers, "the engine has made it after all", 20.0)
+    await until(own_site.containers, "the engine has made it after all", seconds=20.0)
     patient = own_site.driver()
     assert (await patient.list_machines())[spec.id].lost == NEVER_STARTED
     with_deadline = time.monotonic() + 20

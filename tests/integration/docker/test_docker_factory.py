@@ -8,7 +8,8 @@ import pytest
 from docker import APIClient
 
 from tests.integration.docker.docker_site import socket_of_engine
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 
 pytestmark = pytest.mark.engine("docker")
 

@@ -19,7 +19,7 @@ from tests.integration.faults.engine_space import PATIENCE_SECONDS
 from tests.integration.faults.fate import STAR, Fate
 from tests.integration.faults.scene import directory
 from tests.integration.faults.stories import CROWD, STORIES, engine_points_of
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [pytest.mark.engine("docker"), pytest.mark.timeout(1200)]
 

@@ -6,7 +6,8 @@ from docker import APIClient
 from tests.integration.docker.conftest import put_image
 from tests.integration.docker.test_docker_factory import PATIENCE_SECONDS, SETTINGS, WORK
 from tests.integration.factory.test_drain import ended, finish, running
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 
 pytestmark = pytest.mark.engine("docker")
 

@@ -11,7 +11,7 @@ from tests.integration.docker.test_docker_images import IMAGE, serve  # noqa: F4
 from tests.integration.docker.test_docker_restart import SETTINGS
 from tests.integration.factory.test_restart import PATIENCE_SECONDS, WORKER
 from tools.space import Space
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.docker.client import DockerClient, DockerTimeouts
 from vacnet.drivers.docker.pull import ImagePulls

@@ -6,7 +6,7 @@ from docker import APIClient
 from tests.integration.docker.test_docker_images import IMAGE, serve  # noqa: F401 (a fixture)
 from tests.integration.factory.test_restart import PATIENCE_SECONDS, WORKER, problems, started, workers
 from tools.space import Space
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.cli.rollout import wait_for_rollout
 from vacnet.command_errors import CommandError
 

@@ -17,7 +17,7 @@ from tests.integration.docker.docker_site import socket_of_engine
 from tests.integration.docker.docker_space import ENGINE_RESTARTED, book_of, docker_space
 from tests.integration.faults.dying import lose_record
 from tests.integration.faults.engine_space import PATIENCE_SECONDS
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [pytest.mark.engine("docker"), pytest.mark.timeout(900)]
 

@@ -18,6 +18,7 @@ from tests.support.toy_servers import cloud_with_servers
 from tests.unit.factory.test_metadata_launch import THEIRS, curl
 from tests.unit.factory.test_metadata_remote import free_address
 from tests.unit.machines.samples import HOST, spec
+from tools.waiting import eventually
 from vacnet.config.model import Model, Proof, Target
 from vacnet.config.sections import MetadataSettings, OpenStackSettings
 from vacnet.drivers.openstack.driver import OpenStackDriver
@@ -64,9 +65,7 @@ class Worker:
         return (self.outputs / "said").read_text().split() if (self.outputs / "said").exists() else []
 
     async def until(self, condition):
-        async with asyncio.timeout(120):
-            while not condition():  # noqa: ASYNC110 (the condition is in files)
-                await asyncio.sleep(0.05)  # polls: the server only writes files, and announces nothing
+        await eventually(condition, seconds=120, poll_seconds=0.05)
 
     async def end(self):
         """Wait until the server is off; return the code of its message, or else its exit code."""

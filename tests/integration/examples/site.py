@@ -15,7 +15,8 @@ from pathlib import Path
 from typing import Any, Self
 
 from tests.engines.workers import WORKERS
-from tools.space.space import CHECKOUT, Member, Space, until
+from tools.space.space import CHECKOUT, Member, Space
+from tools.waiting import until
 from vacnet.api.answers import StopOrder
 from vacnet.api.space import MachineState
 

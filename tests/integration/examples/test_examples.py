@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.examples.conftest import EXAMPLES, Service, StartExample
-from tools.space.space import Member, until
+from tools.space.space import Member
+from tools.waiting import until
 from vacnet.api.answers import DrainOrder, StopOrder
 from vacnet.api.client import ClientError
 from vacnet.api.space import MachineState

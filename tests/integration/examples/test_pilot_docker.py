@@ -11,7 +11,8 @@ from docker import APIClient
 from tests.integration.docker.docker_site import socket_of_engine
 from tests.integration.examples.conftest import StartExample
 from tools.engine import import_tiny_image
-from tools.space.space import Member, until
+from tools.space.space import Member
+from tools.waiting import until
 from vacnet.api.answers import StopOrder
 from vacnet.api.client import ClientError
 from vacnet.api.space import MachineState

@@ -8,7 +8,8 @@ import subprocess
 
 import pytest
 
-from tools.space.space import COMMAND, until
+from tools.space.space import COMMAND
+from tools.waiting import until
 from vacnet.api.answers import DrainOrder
 from vacnet.api.client import ClientError
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.integration.factory.test_accounting import PATIENCE_SECONDS, records, run
 from tools.space import settings
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.answers import DrainOrder
 from vacnet.gossip.messages import Topic
 from vacnet.gossip.observer import QueryClient

@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet.api.answers import StopOrder
 from vacnet.cli.app import build
 

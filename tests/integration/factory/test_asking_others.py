@@ -12,7 +12,8 @@ import pytest
 
 from tests.integration.factory.conftest import directory_with_work, target_in
 from tests.integration.factory.test_looking import PATIENCE_SECONDS, vacnet
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 from vacnet.api.client import Client, ClientError
 
 pytestmark = pytest.mark.slow

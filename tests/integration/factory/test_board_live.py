@@ -20,7 +20,8 @@ import pytest
 from tests.integration.factory.conftest import WORK
 from tests.integration.factory.test_monitoring import BOARD, TARGET
 from tools.pages.monitoring import RULES
-from tools.space.space import Member, Space, free_ports, until
+from tools.space.space import Member, Space, free_ports
+from tools.waiting import until
 
 pytestmark = pytest.mark.engine("promtool")
 

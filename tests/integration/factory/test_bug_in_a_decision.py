@@ -6,7 +6,8 @@ import pytest
 
 from tests.integration.factory.conftest import target_in
 from tests.integration.factory.test_drain import finish, running, vacnet
-from tools.space.space import Space, SpaceError, until
+from tools.space.space import Space, SpaceError
+from tools.waiting import until
 
 pytestmark = pytest.mark.medium
 

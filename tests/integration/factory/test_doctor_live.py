@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tools.space.space import CHECKOUT, Member, Space, until
+from tools.space.space import CHECKOUT, Member, Space
+from tools.waiting import until
 from vacnet import __version__
 from vacnet.api.client import ClientError
 

@@ -9,7 +9,7 @@ import pytest
 from tests.integration.factory.test_drain import PATIENCE_SECONDS, due, running, vacnet
 from tests.unit.fetch.test_gocdb import SITE, document, downtime
 from tools.space import settings
-from tools.space.space import until
+from tools.waiting import until
 
 FOLLOW = '[downtime]\ngocdb_url = "http://127.0.0.1:{port}/gocdbpi/public/"\nsite = "{site}"\n'
 

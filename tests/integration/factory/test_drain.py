@@ -14,7 +14,8 @@ import msgspec
 import pytest
 
 from tools.space import settings
-from tools.space.space import CHECKOUT, Member, Space, until
+from tools.space.space import CHECKOUT, Member, Space
+from tools.waiting import until
 from vacnet.api.answers import DrainOrder, DrainState
 from vacnet.api.client import ClientError
 from vacnet.api.space import MachineState

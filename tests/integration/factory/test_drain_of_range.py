@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.factory.test_drain import PATIENCE_SECONDS, VACNET, due, ended, running, vacnet
 from tests.releases import RELEASES, start_from
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = pytest.mark.slow
 

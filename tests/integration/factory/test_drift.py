@@ -9,7 +9,8 @@ import pytest
 from tests.integration.factory.test_drain import PATIENCE_SECONDS, vacnet
 from tests.releases import RELEASES, start_from
 from tools.space import settings
-from tools.space.space import COMMAND, until
+from tools.space.space import COMMAND
+from tools.waiting import until
 from vacnet.console.needs import needs_of
 
 pytestmark = pytest.mark.slow

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tools.space import settings as of_space
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet.api.client import ClientError
 
 MakeSpace = Callable[[int], Space]

@@ -14,7 +14,8 @@ import pytest
 
 from tests.releases import start_from
 from tools.space import settings
-from tools.space.space import CHECKOUT, Space, until
+from tools.space.space import CHECKOUT, Space
+from tools.waiting import until
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.checks.doctor import check_factory
 from vacnet.config.key_file import format_key

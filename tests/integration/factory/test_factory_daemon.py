@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tools.space.space import CHECKOUT, COMMAND, Member, Space, until
+from tools.space.space import CHECKOUT, COMMAND, Member, Space
+from tools.waiting import until
 from vacnet.api.client import ClientError
 
 MakeSpace = Callable[[int], Space]

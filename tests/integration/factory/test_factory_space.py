@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet.api.client import ClientError
 from vacnet.config.key_file import format_key
 from vacnet.config.text import resolver_problem

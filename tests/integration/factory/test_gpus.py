@@ -8,7 +8,8 @@ import pytest
 from tests.integration.factory.test_drain import vacnet
 from tests.integration.pages.blocks import ROOT, blocks_of
 from tests.integration.process.process_site import busybox_image
-from tools.space.space import COMMAND, Space, until
+from tools.space.space import COMMAND, Space
+from tools.waiting import until
 
 pytestmark = [
     pytest.mark.engine("bwrap"),

@@ -8,7 +8,8 @@ from collections.abc import Callable
 import pytest
 
 from tests.integration.factory.test_drain import vacnet
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet.api.client import ClientError
 from vacnet.api.space import TargetState
 

@@ -8,7 +8,8 @@ import subprocess
 import pytest
 
 from tests.integration.factory.test_drain import ended, finish, running, vacnet
-from tools.space.space import COMMAND, until
+from tools.space.space import COMMAND
+from tools.waiting import until
 
 PATIENCE_SECONDS = 120.0
 NAMED = "vac01.example.org"

@@ -11,7 +11,7 @@ import pytest
 
 from tests.integration.factory.test_drain import PATIENCE_SECONDS, ended, finish, running, vacnet
 from tools.space import settings
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.answers import DrainOrder
 from vacnet.factory.control.orders import SHUTTING_DOWN
 from vacnet.record.store import DATABASE

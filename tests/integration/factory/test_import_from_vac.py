@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.factory.conftest import MakeSpace
-from tools.space.space import CHECKOUT, COMMAND, Member, until
+from tools.space.space import CHECKOUT, COMMAND, Member
+from tools.waiting import until
 
 PATIENCE_SECONDS = 120.0
 

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from tools.pages.events import WORDS
-from tools.space.space import COMMAND, Member, Space, until
+from tools.space.space import COMMAND, Member, Space
+from tools.waiting import until
 
 PATIENCE_SECONDS = 120.0
 LIBRARY = "library"

@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from tests.integration.factory.conftest import directory_with_work, target_in
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet.api.answers import HoldOrder
 from vacnet.api.client import Client, ClientError
 from vacnet.cli.app import RemoteOptions

@@ -3,7 +3,8 @@
 import pytest
 
 from tests.integration.factory.test_drain import vacnet
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 from vacnet.api.conditions import Topic
 
 pytestmark = pytest.mark.slow

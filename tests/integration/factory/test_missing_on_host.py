@@ -5,7 +5,8 @@ import json
 import pytest
 
 from tests.integration.factory.test_drain import vacnet
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 
 pytestmark = pytest.mark.medium
 

@@ -21,7 +21,8 @@ from tests.integration.factory.conftest import WORK
 from tools.pages.markdown import ROOT
 from tools.pages.monitoring import RULES, alerts, metrics_page
 from tools.space import settings as of_space
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet.factory.metrics import DECISIONS, METRICS
 
 BOARD: dict[str, Any] = json.loads((ROOT / "conf/alerts/grafana.json").read_text())

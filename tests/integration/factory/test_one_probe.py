@@ -15,7 +15,8 @@ from random import Random
 
 import pytest
 
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 
 FACTORIES = 20
 WINDOWS = 50

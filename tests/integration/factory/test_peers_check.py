@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.factory.test_looking import vacnet
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet.api.client import ClientError
 from vacnet.config.key_file import format_key
 

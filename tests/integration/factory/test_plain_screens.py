@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.factory.test_drain import vacnet
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet.api.conditions import Topic
 from vacnet.outcomes import Kind
 

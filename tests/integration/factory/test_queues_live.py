@@ -15,7 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.factory.test_drain import vacnet
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet.api.space import TargetState
 
 pytestmark = pytest.mark.slow

@@ -13,7 +13,8 @@ import pytest
 
 from tests.integration.factory.conftest import MakeSpace, target_in
 from tests.integration.factory.test_drain import finish, running, vacnet
-from tools.space.space import Member, until
+from tools.space.space import Member
+from tools.waiting import until
 
 PATIENCE_SECONDS = 120.0
 NOTICED_SECONDS = 60.0

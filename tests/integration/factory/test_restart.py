@@ -9,7 +9,7 @@ import pytest
 
 from tests import releases
 from tests.integration.factory.test_drain import running, vacnet
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.client import ClientError
 from vacnet.api.conditions import Topic
 from vacnet.cli.rollout import wait_for_rollout

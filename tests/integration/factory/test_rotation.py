@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.factory.test_looking import vacnet
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet.api.answers import KeyState
 from vacnet.api.client import ClientError
 

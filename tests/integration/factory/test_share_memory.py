@@ -9,7 +9,7 @@ import pytest
 from tests.engines.loopback import only_loopback
 from tests.integration.factory.test_accounting import run
 from tests.releases import start_from
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.past_share import PLAIN_SHARES
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]

@@ -21,7 +21,8 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 from vacnet.api.space import MachineState
 from vacnet.config.toml import SourceFile
 from vacnet.outcomes import EMPTIED

@@ -11,7 +11,8 @@ from tests.integration.factory.test_drain import vacnet
 from tests.integration.faults.dying import live_until
 from tests.integration.faults.fate import Fate
 from tests.integration.faults.scene import DOOMED, QUIET
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 from vacnet.api.client import ClientError
 from vacnet.api.conditions import Topic
 from vacnet.machines.lifecycle import Event, State, fault_points, transition

@@ -7,7 +7,8 @@ import pytest
 from tests.integration.factory.test_drain import running, vacnet
 from tests.integration.factory.test_queues_live import NO_SANDBOX, ONE_JOB, PATIENCE_SECONDS, Queue
 from tools.space import settings
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 from vacnet.outcomes import Kind
 
 WAITS = """\

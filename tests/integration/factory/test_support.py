@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from tools.space import settings as of_space
-from tools.space.space import CHECKOUT, Member, Space, until
+from tools.space.space import CHECKOUT, Member, Space
+from tools.waiting import until
 
 PATIENCE_SECONDS = 120.0
 COMMAND = (sys.executable, "-c", "from vacnet.cli import main; main()")

@@ -18,7 +18,8 @@ from pathlib import Path
 
 import pytest
 
-from tools.space.space import CHECKOUT, Member, Space, until
+from tools.space.space import CHECKOUT, Member, Space
+from tools.waiting import until
 from vacnet.api.answers import DrainOrder
 from vacnet.factory import daemon, systemd
 

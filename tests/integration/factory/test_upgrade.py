@@ -10,7 +10,8 @@ import pytest
 
 from tests.releases import RELEASES, Release, start_from
 from tools.space import settings
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space
+from tools.waiting import until
 from vacnet import __version__
 from vacnet.agent.members import RULE_VERSION
 from vacnet.drivers.process.processes import find_process

@@ -8,7 +8,8 @@ import pytest
 
 from tests.unit.factory.vac_client import VacClient
 from tools.space import settings
-from tools.space.space import free_ports, until
+from tools.space.space import free_ports
+from tools.waiting import until
 
 PATIENCE_SECONDS = 60.0
 

@@ -8,7 +8,8 @@ from signal import SIGKILL
 import msgspec
 
 from tests.integration.faults.fate import VARIABLE, Fate
-from tools.space.space import Member, until
+from tools.space.space import Member
+from tools.waiting import until
 
 
 def live_until(member: Member, fate: Fate, daemon: str, patience_seconds: float) -> list[str]:

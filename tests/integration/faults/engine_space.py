@@ -17,7 +17,7 @@ from tests.integration.faults.fate import Fate
 from tests.integration.faults.record_checks import in_many_records, wrong_events, wrong_homes
 from tests.integration.faults.truth import Record, Row, record_of
 from tools.space import Member, Space
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.client import ClientError
 
 PATIENCE_SECONDS = 300.0

@@ -22,7 +22,7 @@ from tests.integration.faults.kinds import PROCESS, Kind
 from tests.integration.faults.stories import CROWD, Story
 from tests.integration.faults.truth import is_supervising, left_over, processes_of
 from tools.space import Member, Space
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.client import ClientError
 
 PATIENCE_SECONDS = 120.0

@@ -20,7 +20,7 @@ from tests.integration.faults.payloads import lines_of
 from tests.integration.faults.scene import Scene, scene
 from tests.integration.faults.truth import record_of
 from tools.space import Member
-from tools.space.space import until
+from tools.waiting import until
 
 KILLS = 50
 FACTORIES = 3

@@ -12,7 +12,7 @@ from tests.integration.faults.mutants import RECORD_AFTER_START
 from tests.integration.faults.scene import scene
 from tests.integration.faults.stories import RUNS
 from tests.integration.faults.truth import left_over, processes_of
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.drivers.process import limits
 
 START_SECONDS = 60.0

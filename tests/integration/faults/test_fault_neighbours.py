@@ -14,7 +14,7 @@ from tests.integration.faults.fate import STAR, Fate
 from tests.integration.faults.scene import PATIENCE_SECONDS, QUIET, Scene, scene
 from tests.integration.faults.truth import record_of
 from tools.space import Member, settings
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.client import ClientError
 
 ENDS = [

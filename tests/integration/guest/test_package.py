@@ -12,7 +12,7 @@ import pytest
 
 from tests.guest.packaged import LATER, packaged_image
 from tests.guest.systemd import booted, says
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.factory.control.orders import SHUTTING_DOWN
 
 pytestmark = [

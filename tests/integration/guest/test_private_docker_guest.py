@@ -11,7 +11,8 @@ from tests.guest.packaged import packaged_image
 from tests.guest.systemd import booted, says
 from tests.integration.ci_runner import job_images, two_workflows
 from tools.engine import tiny_archive
-from tools.space.space import CHECKOUT, until
+from tools.space.space import CHECKOUT
+from tools.waiting import until
 
 pytestmark = [
     pytest.mark.slow,

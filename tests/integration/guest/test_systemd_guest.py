@@ -7,7 +7,7 @@ import pytest
 
 from tests.guest.systemd import says
 from tools.space.settings import write_file, write_keys
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.quantities import size
 
 pytestmark = [

@@ -12,7 +12,7 @@ import pytest
 
 from tests.integration.hostile.pipe_server import PipeServer
 from tools.space import Member, Space
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.client import ClientError
 
 PATIENCE_SECONDS = 120.0

@@ -19,7 +19,7 @@ from tests.integration.hostile import flooder
 from tests.integration.hostile.flooder import Flood, Sent
 from tools.bench import gossip_trace
 from tools.space import Member, Space
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.host.udp_socket import RECEIVE_BUFFER_BYTES
 
 PER_SECOND = 50_000.0

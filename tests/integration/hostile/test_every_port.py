@@ -15,7 +15,8 @@ import pytest
 
 from tests.integration.factory.conftest import directory_with_work
 from tests.unit.machines.metadata_samples import resident
-from tools.space.space import CHECKOUT, COMMAND, Space, free_ports, until
+from tools.space.space import CHECKOUT, COMMAND, Space, free_ports
+from tools.waiting import until
 from vacnet.ports import REQUEST_BYTES
 
 pytestmark = pytest.mark.medium

@@ -15,7 +15,7 @@ from tests.integration.hostile import flooder, gossip_flood
 from tests.integration.hostile.conftest import PATIENCE_SECONDS, MakeSpace, counter, events, goes_on, started
 from tests.integration.hostile.flooder import FORGED, JUNK, KINDS, REPLAYED, Flood, Sent
 from tools.space import Member, Space
-from tools.space.space import until
+from tools.waiting import until
 
 PER_SECOND = 10_000.0
 SECONDS = 1.0

@@ -16,7 +16,7 @@ import pytest
 
 from tests.integration.hostile.conftest import PATIENCE_SECONDS, MakeSpace, counter, events, goes_on, started
 from tools.space import Member, Space
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.config.key_file import format_key
 from vacnet.gossip.constants import DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN
 from vacnet.gossip.security import Reject

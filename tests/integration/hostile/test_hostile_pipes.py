@@ -11,7 +11,8 @@ import pytest
 from tests.integration.hostile.conftest import PATIENCE_SECONDS, MakeSpace, goes_on, started, warned
 from tests.integration.hostile.pipe_server import PipeServer
 from tools.space import Member, settings
-from tools.space.space import CHECKOUT, COMMAND, until
+from tools.space.space import CHECKOUT, COMMAND
+from tools.waiting import until
 
 CHECK = (*COMMAND[:-2], "run", "--check", "--config")
 

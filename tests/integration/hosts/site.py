@@ -21,7 +21,7 @@ from pathlib import Path
 import psutil
 
 from tests.releases import export
-from tools.space.space import until
+from tools.waiting import until
 
 SUBNET = "10.213.201"
 SPACE = "example.org"

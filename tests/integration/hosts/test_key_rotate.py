@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from tests.integration.hosts.site import SECONDS, VACNET, booted_site
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("sshd"), pytest.mark.timeout(900)]
 KEYS = "/etc/vacnet/space.key"

@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from tests.integration.hosts.site import SECONDS, booted_site
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("sshd")]
 SECOND = "/etc/second"

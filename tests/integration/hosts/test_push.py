@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tests.integration.hosts.site import FILLER, SECONDS, booted_site
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.exits import Exit
 from vacnet.host.pushes import read_push
 

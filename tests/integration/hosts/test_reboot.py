@@ -14,7 +14,7 @@ import pytest
 
 from tests.integration.pages.debian_hosts import SECONDS, DebianHosts
 from tests.package import built_package
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("nspawn"), pytest.mark.timeout(1200)]
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.integration.hosts.site import SECONDS, booted_site
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("sshd")]
 

@@ -7,7 +7,7 @@ from tests.integration.docker.docker_site import socket_of_engine
 from tests.integration.faults.engine_space import PATIENCE_SECONDS
 from tests.integration.libvirt.vm_space import vm_space
 from tests.integration.process.process_site import busybox_image
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [pytest.mark.engine(name) for name in ("libvirt", "docker", "apptainer", "bwrap")]
 

@@ -5,7 +5,7 @@ import pytest
 from tests.guest.sector import disk
 from tests.integration.faults.engine_space import PATIENCE_SECONDS
 from tests.integration.libvirt.vm_space import MIB, sector, vm_space
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [pytest.mark.engine("libvirt")]
 

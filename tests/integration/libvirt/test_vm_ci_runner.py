@@ -11,7 +11,7 @@ from tests.guest.cloud import cloud_image
 from tests.integration.ci_runner.example import Example
 from tests.integration.ci_runner.gitea_server import Gitea
 from tests.integration.examples.site import Site
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [
     pytest.mark.slow,

@@ -10,7 +10,7 @@ import pytest
 
 from tests.guest.cloud import cloud_image
 from tools.space import Space
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.answers import StopOrder
 
 pytestmark = [

@@ -25,7 +25,7 @@ from tests.integration.faults.scene import directory
 from tests.integration.faults.stories import NOT_FOR_VMS, STORIES, engine_points_of
 from tests.integration.libvirt.vm_payloads import LONG, NO_PROGRAM, SHORT, options_of
 from tests.integration.libvirt.vm_space import sector, vm_space
-from tools.space.space import until
+from tools.waiting import until
 
 pytestmark = [pytest.mark.engine("libvirt"), pytest.mark.timeout(1200)]
 

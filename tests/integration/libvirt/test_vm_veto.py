@@ -6,7 +6,7 @@ from tests.integration.docker.conftest import put_image
 from tests.integration.docker.docker_site import socket_of_engine
 from tests.integration.faults.engine_space import PATIENCE_SECONDS
 from tests.integration.libvirt.vm_space import sector, vm_space
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.client import ClientError
 
 pytestmark = [pytest.mark.engine("libvirt"), pytest.mark.engine("docker")]

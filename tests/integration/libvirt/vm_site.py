@@ -11,9 +11,11 @@ import os
 import time
 import uuid
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from tests.guest.sector import disk
+from tools.waiting import eventually
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import LibvirtSettings
 from vacnet.drivers.libvirt.driver import LibvirtDriver
@@ -48,11 +50,8 @@ def _library():
     return importlib.import_module("libvirt")
 
 
-async def until(condition, what):
-    """Wait for a condition that asks an engine, so not too often."""
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not await asyncio.to_thread(condition):  # noqa: ASYNC110 (an engine changes it, not we)
-            await asyncio.sleep(0.05)
+until = partial(eventually, seconds=PATIENCE_SECONDS, poll_seconds=0.05, in_thread=True)
+"""For a condition that asks an engine."""
 
 
 class Site:

@@ -21,7 +21,8 @@ import pytest
 
 from tests.left_out import leave_out
 from tests.vectors.files import FOLDER
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 from vacnet.config.key_file import format_key
 
 pytestmark = pytest.mark.engine("node")

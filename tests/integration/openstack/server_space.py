@@ -1,6 +1,5 @@
 """A factory that looks after a project of the real cloud, and what is wrong in the end."""
 
-import time
 from contextlib import ExitStack, closing, contextmanager
 
 from tests.engines.openstack.configuration import ENDPOINTS, FACTORY_ADDRESS, NETWORK
@@ -12,7 +11,8 @@ from tests.integration.faults.scene import directory
 from tests.integration.openstack.front import Front
 from tests.integration.openstack.guests import DONE, Guests, runs, uuid_of
 from tools.space import Space
-from tools.space.space import free_ports, until
+from tools.space.space import free_ports
+from tools.waiting import until
 from vacnet.api.client import ClientError
 
 _PROJECT = """
@@ -52,12 +52,14 @@ def project_settings(project, more=""):
 
 def wait_for(question, what):
     """Return the first answer that is true. Questions to the cloud cost it time, so they keep a distance."""
-    end = time.monotonic() + PATIENCE_SECONDS
-    while not (answer := question()):
-        if time.monotonic() > end:
-            raise TimeoutError(f"waited in vain until {what}")
-        time.sleep(0.5)  # between two questions: the cloud announces nothing
-    return answer
+    answers = []
+
+    def ask():
+        answers.append(question())
+        return answers[-1]
+
+    until(ask, PATIENCE_SECONDS, what, poll_seconds=0.5)
+    return answers[-1]
 
 
 class ServerSpace(EngineSpace):

@@ -21,7 +21,8 @@ from tests.engines.apptainer import mirror
 from tests.guest.debian import cached, run
 from tests.integration.pages.blocks import EVERY_HOST, Block
 from tests.newcomer import NETWORK_FILES, NETWORK_VARIABLES, SUITE
-from tools.space.space import CHECKOUT, until
+from tools.space.space import CHECKOUT
+from tools.waiting import until
 
 SUBNET = "10.213.202"
 SWITCH_ADDRESS = f"{SUBNET}.254"

@@ -16,7 +16,8 @@ import sys
 from pathlib import Path
 
 from tests.integration.pages.blocks import Block
-from tools.space.space import CHECKOUT, free_ports, until
+from tools.space.space import CHECKOUT, free_ports
+from tools.waiting import until
 from vacnet.config.sections import ProcessSettings
 from vacnet.drivers.process.driver import ProcessDriver
 

@@ -8,7 +8,8 @@ import pytest
 
 from tests.integration.pages.blocks import blocks_of
 from tests.support.toy_cloud import toy_cloud
-from tools.space.space import CHECKOUT, free_ports, until
+from tools.space.space import CHECKOUT, free_ports
+from tools.waiting import until
 
 *FROM_VAC, FROM_VCYCLE = blocks_of(CHECKOUT / "docs/coming-from-vac.md")
 

@@ -8,7 +8,8 @@ import pytest
 
 from tests.integration.pages.blocks import MANUAL, Block, blocks_of, prose_of
 from tests.integration.pages.debian_hosts import DebianHosts
-from tools.space.space import CHECKOUT, until
+from tools.space.space import CHECKOUT
+from tools.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("nspawn"), pytest.mark.timeout(1200)]
 

@@ -12,7 +12,8 @@ import pytest
 from tests.integration.pages.blocks import Block, blocks_of
 from tests.integration.pages.site_of_page import PATIENCE_SECONDS, PROGRAM, PageSite
 from tests.support.toy_cloud import SECRET, toy_cloud
-from tools.space.space import CHECKOUT, free_ports, until
+from tools.space.space import CHECKOUT, free_ports
+from tools.waiting import until
 
 VACNET = f"""#!/bin/sh
 unset STATE_DIRECTORY VACNET_SOCKET

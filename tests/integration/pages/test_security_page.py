@@ -15,7 +15,7 @@ import pytest
 from tests.integration.hosts.site import SECONDS, SUBNET, Site
 from tests.integration.pages.blocks import blocks_of
 from tools.engine import remove_cgroups, tiny_archive
-from tools.space.space import until
+from tools.waiting import until
 
 engine = pytest.mark.engine
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), engine("sshd"), engine("nftables")]

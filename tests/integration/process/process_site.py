@@ -6,13 +6,14 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 import uuid
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from tools.waiting import eventually
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import ApptainerSettings, ProcessSettings
 from vacnet.drivers.apptainer.driver import ApptainerDriver
@@ -113,12 +114,7 @@ def interpreter_for_nobody(root):
     pytest.skip("no interpreter that an ordinary user may run here")
 
 
-async def until(condition, what):
-    """Wait for a condition; fail with `what` was waited for."""
-    ends = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < ends, f"waited {PATIENCE_SECONDS:.0f} s in vain until {what}"
-        await asyncio.sleep(0.01)
+until = partial(eventually, seconds=PATIENCE_SECONDS, poll_seconds=0.01)
 
 
 class Site:

@@ -19,7 +19,8 @@ from tests.engines.queues import postgresql_programs
 from tests.integration.ci_runner.example import private_site
 from tests.integration.examples.site import Site
 from tools.space import Space
-from tools.space.space import COMMAND, until
+from tools.space.space import COMMAND
+from tools.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("bwrap"), pytest.mark.engine("programs")]
 

@@ -15,7 +15,8 @@ from tests.integration.protocol.capture import Capture
 from tests.integration.protocol.shown import by_codec, by_tshark
 from tests.left_out import leave_out
 from tests.vectors.files import FOLDER
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 from vacnet.gossip.messages import Query, Topic, Type
 from vacnet.gossip.observer import ObserverSession
 from vacnet.gossip.security import Key, KeyRing, open_body

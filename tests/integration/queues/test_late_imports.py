@@ -3,7 +3,8 @@
 import pytest
 
 from tests.integration.examples.site import Site
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 
 TARGET = '[targets.shop]\ntarget_share = 1\ncommand = "/bin/true"\nwork_command = "/bin/echo 0"\n'
 

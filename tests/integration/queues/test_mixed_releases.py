@@ -11,7 +11,8 @@ import pytest
 from tests.engines.workers import WORKERS
 from tests.integration.queues.brokers import Redis
 from tests.releases import RELEASES, start_from
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 
 pytestmark = [pytest.mark.slow, *map(pytest.mark.engine, ("redis", "workers")), pytest.mark.timeout(1200)]
 

@@ -10,7 +10,8 @@ from tests.integration.queues.applications import Application
 from tests.integration.queues.brokers import Redis
 from tests.integration.queues.shop import FACTORIES, Shop
 from tools.space import settings
-from tools.space.space import COMMAND, until
+from tools.space.space import COMMAND
+from tools.waiting import until
 
 pytestmark = [pytest.mark.slow, *map(pytest.mark.engine, ("redis", "workers", "docker"))]
 

@@ -12,7 +12,8 @@ from tests.integration.storms.real_storm import RealStorm, options_of
 from tests.simulation.site_storms.faults import Kind
 from tests.simulation.site_storms.plan import Pace, definition, draw
 from tests.simulation.site_storms.storm import HEAL_SECONDS, NOT_WHOLE
-from tools.space.space import Space, until
+from tools.space.space import Space
+from tools.waiting import until
 from vacnet.api.answers import ENDED_MAX
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("nftables"), pytest.mark.timeout(1500)]

@@ -18,8 +18,8 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 
 from tools.space.settings import write_file
-from tools.space.space import until
 from tools.testbed import Node, Testbed
+from tools.waiting import until
 from vacnet.api.client import ClientError
 from vacnet.api.space import MachineState, TargetState
 

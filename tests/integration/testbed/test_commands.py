@@ -19,11 +19,12 @@ import pytest
 from tests.integration.testbed.stage import PATIENCE_SECONDS
 from tests.integration.testbed.traces import Marks, left, marks_of
 from tools.engine import probe_docker
-from tools.space.space import CHECKOUT, until
+from tools.space.space import CHECKOUT
 from tools.testbed import Testbed, TestbedError, down
 from tools.testbed.__main__ import main
 from tools.testbed.node import NodePlan, Plan
 from tools.testbed.testbed import directory_of
+from tools.waiting import until
 
 pytestmark = [pytest.mark.engine("docker")]
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import subprocess
 
-from tools.space.space import until
 from tools.testbed.inside.init import reap
+from tools.waiting import until
 
 
 def test_who_has_ended_is_buried_and_gone_and_who_runs_is_not() -> None:

@@ -11,8 +11,9 @@ import pytest
 
 from tests.integration.pages.blocks import Block, blocks_of
 from tests.integration.testbed.stage import PATIENCE_SECONDS
-from tools.space.space import CHECKOUT, until
+from tools.space.space import CHECKOUT
 from tools.testbed import Testbed, down
+from tools.waiting import until
 
 pytestmark = [pytest.mark.engine("docker")]
 

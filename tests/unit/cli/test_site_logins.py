@@ -14,7 +14,7 @@ import pytest
 
 from tests import wording
 from tests.support.canned_factory import answering
-from tools.space.space import until
+from tools.waiting import until
 from vacnet.api.answers import Peers, PeerState, Route
 from vacnet.api.client import ClientError
 from vacnet.cli.app import FactoryOptions

@@ -9,6 +9,7 @@ import pytest
 
 from tests import wording
 from tests.support.answer_builders import make_factory
+from tools.waiting import eventually
 from vacnet.agent.events import PeersChanged
 from vacnet.config.peers_file import Peer, read_peers
 from vacnet.config.text import resolver_problem
@@ -42,35 +43,35 @@ def names():
     return Names()
 
 
-async def test_literal_addresses_are_there_at_once_and_names_follow(names, until):
+async def test_literal_addresses_are_there_at_once_and_names_follow(names):
     told = []
     resolver = Resolver(told.append, names)
     names.let_go.clear()
     resolver.use([NAMED, LITERAL])
     assert told == [PeersChanged((("10.0.0.5", 8885),), unresolved=1)]
     names.let_go.set()
-    await until(lambda: len(told) == 2)
+    await eventually(lambda: len(told) == 2)
     assert told[1] == PeersChanged((("192.0.2.1", 7), ("10.0.0.5", 8885)))
 
 
-async def test_a_failure_keeps_the_last_good_address(names, until):
+async def test_a_failure_keeps_the_last_good_address(names):
     resolver = Resolver(lambda _addresses: None, names)
     resolver.use([NAMED])
-    await until(lambda: bool(resolver.addresses()))
+    await eventually(lambda: bool(resolver.addresses()))
     names.answer = OSError("name service away")
     resolver.refresh()
-    await until(lambda: bool(resolver.peers()[0].problem))
+    await eventually(lambda: bool(resolver.peers()[0].problem))
     assert resolver.addresses() == (("192.0.2.1", 7),)
 
 
 @pytest.mark.parametrize(
     "error", [socket.gaierror(socket.EAI_NONAME, "Name or service not known"), UnicodeError("label too long")]
 )
-async def test_why_a_name_has_no_address_is_kept(names, until, error):
+async def test_why_a_name_has_no_address_is_kept(names, error):
     names.answer = error
     resolver = Resolver(lambda _addresses: None, names)
     resolver.use([NAMED])
-    await until(lambda: resolver.peers()[0].problem)
+    await eventually(lambda: resolver.peers()[0].problem)
     assert resolver.peers()[0].problem == resolver_problem(error)
 
 
@@ -92,22 +93,22 @@ def test_why_a_name_has_no_address_is_explained_without_an_error_number(error):
     wording.check(resolver_problem(error))
 
 
-async def test_a_name_that_hangs_is_asked_for_once_and_delays_nothing(names, until):
+async def test_a_name_that_hangs_is_asked_for_once_and_delays_nothing(names):
     names.let_go.clear()
     resolver = Resolver(lambda _addresses: None, names)
     resolver.use([NAMED])
-    await until(lambda: names.asked == 1)
+    await eventually(lambda: names.asked == 1)
     for _ in range(5):
         resolver.refresh()
     await asyncio.sleep(0)
     assert names.asked == 1
     names.let_go.set()
-    await until(lambda: bool(resolver.addresses()))
+    await eventually(lambda: bool(resolver.addresses()))
     resolver.refresh()
-    await until(lambda: names.asked == 2)
+    await eventually(lambda: names.asked == 2)
 
 
-async def test_addresses_are_told_again_only_when_they_are_others(names, until):
+async def test_addresses_are_told_again_only_when_they_are_others(names):
     told = []
     resolver = Resolver(told.append, names)
     resolver.use([LITERAL])
@@ -116,27 +117,27 @@ async def test_addresses_are_told_again_only_when_they_are_others(names, until):
     assert told == [PeersChanged((("10.0.0.5", 8885),)), PeersChanged(())]
 
 
-async def test_a_name_that_no_thread_was_left_for_is_looked_up_the_next_time(names, until, monkeypatch):
+async def test_a_name_that_no_thread_was_left_for_is_looked_up_the_next_time(names, monkeypatch):
     resolver = Resolver(lambda _: None, names)
     with monkeypatch.context() as full:
         full.setattr(threading.Thread, "start", _no_room)
         resolver.use([NAMED])
     resolver.refresh()
-    await until(lambda: bool(resolver.addresses()))
+    await eventually(lambda: bool(resolver.addresses()))
 
 
-async def test_a_host_name_to_advertise_is_looked_up_and_followed(until):
+async def test_a_host_name_to_advertise_is_looked_up_and_followed():
     """Other factories take an IP address alone."""
     moved, addresses = [], [("127.0.1.1", 9), ("192.0.2.7", 9)]
     resolver = Resolver(lambda _: None, lambda _host, _port: list(addresses), lambda: moved.append(1))
     assert resolver.advertised("") == ""
     assert resolver.advertised("192.0.2.1:9") == "192.0.2.1:9"
     assert resolver.advertised("wn1.example:9") == ""
-    await until(lambda: moved)
+    await eventually(lambda: moved)
     assert resolver.advertised("wn1.example:9") == "192.0.2.7:9"
     addresses[1] = ("192.0.2.8", 9)
     resolver.refresh()
-    await until(lambda: len(moved) == 2)
+    await eventually(lambda: len(moved) == 2)
     assert resolver.advertised("wn1.example:9") == "192.0.2.8:9"
     assert resolver.addresses() == ()
 

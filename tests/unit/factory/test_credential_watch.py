@@ -4,6 +4,7 @@ import asyncio
 from types import SimpleNamespace
 
 from tests import wording
+from tools.waiting import eventually
 from vacnet.agent.events import HostFacts
 from vacnet.config.model import Target
 from vacnet.factory import credentials
@@ -27,7 +28,7 @@ class Source:
         return self.found[target.name]
 
 
-async def test_each_is_reported_as_soon_as_it_is_known(monkeypatch, until):
+async def test_each_is_reported_as_soon_as_it_is_known(monkeypatch):
     monkeypatch.setattr(credentials, "CHECK_SECONDS", 0.01)
     targets = [Target(name=name, token_file="/t") for name in ("a", "b", "c", "slow")]  # noqa: S106 (a path)
     catalog = SimpleNamespace(all=lambda: [*targets, Target(name="free")])
@@ -41,14 +42,14 @@ async def test_each_is_reported_as_soon_as_it_is_known(monkeypatch, until):
     watch.note_targets()
     assert reported == dict.fromkeys(("a", "b", "c", "slow"), UNCHECKED.error)
     running = asyncio.create_task(watch.run())
-    await until(lambda: reported == {"a": EXPIRED, "b": EXPIRED, "c": None, "slow": UNCHECKED.error})
+    await eventually(lambda: reported == {"a": EXPIRED, "b": EXPIRED, "c": None, "slow": UNCHECKED.error})
     assert [problem.code for problem in warnings.about("credentials")] == ["token.expired", "token.old"]
     wording.check(warnings.about("credentials"))
     running.cancel()
     await asyncio.wait([running])
 
 
-async def test_one_that_hangs_holds_up_no_later_check_of_others(monkeypatch, until):
+async def test_one_that_hangs_holds_up_no_later_check_of_others(monkeypatch):
     monkeypatch.setattr(credentials, "CHECK_SECONDS", 0.01)
     catalog = SimpleNamespace(all=lambda: [Target(name=name, token_file="/t") for name in ("a", "slow")])  # noqa: S106
     reported = {}
@@ -56,8 +57,8 @@ async def test_one_that_hangs_holds_up_no_later_check_of_others(monkeypatch, unt
     source = Source(a=CredentialStatus())
     watch = CredentialWatch(catalog, source, host, Warnings(lambda _event: None))
     running = asyncio.create_task(watch.run())
-    await until(lambda: reported == {"a": None, "slow": UNCHECKED.error})
+    await eventually(lambda: reported == {"a": None, "slow": UNCHECKED.error})
     source.found["a"] = CredentialStatus(error=EXPIRED)
-    await until(lambda: reported["a"] == EXPIRED)
+    await eventually(lambda: reported["a"] == EXPIRED)
     running.cancel()
     await asyncio.wait([running])

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tests import wording
 from tests.unit.record.record_samples import Clocks, machine
 from tools.space.space import free_ports
+from tools.waiting import eventually
 from vacnet.factory import daemon, factory
 from vacnet.factory.daemon import EXIT_CONFLICT, EXIT_FAULT, run_factory
 from vacnet.factory.host import HostMonitor
@@ -70,19 +71,17 @@ async def test_a_file_that_keeps_a_factory_from_running_is_reported_with_what_to
     wording.check(capsys.readouterr().err)
 
 
-async def test_without_a_key_not_even_one_machine_starts(tmp_path, monkeypatch, until):
+async def test_without_a_key_not_even_one_machine_starts(tmp_path, monkeypatch):
     facts = []
     monkeypatch.setattr(factory.EventLoop, "feed", lambda _loop, event: facts.append(event))
     running = asyncio.create_task(run_factory(_configure(tmp_path)))
-    await until(lambda: facts)
+    await eventually(lambda: facts)
     assert facts[0].facts.settings_bad == str(NO_KEY)
     running.cancel()
     await asyncio.wait([running])
 
 
-async def test_the_hosts_deadline_is_at_its_time_of_day_also_when_the_clock_is_set(
-    tmp_path, monkeypatch, until
-):
+async def test_the_hosts_deadline_is_at_its_time_of_day_also_when_the_clock_is_set(tmp_path, monkeypatch):
     """A host that boots with a wrong clock has it set when a time server answers."""
     ahead, deadlines = 86_400.0, []
 
@@ -95,15 +94,15 @@ async def test_the_hosts_deadline_is_at_its_time_of_day_also_when_the_clock_is_s
     monkeypatch.setattr(HostMonitor, "set_limits", note)
     options = _configure(tmp_path, f"[factory]\nshutdown_time = {int(time.time()) + 3600}\n")
     running = asyncio.create_task(run_factory(options))
-    await until(lambda: deadlines and deadlines[-1] < 0.0)
+    await eventually(lambda: deadlines and deadlines[-1] < 0.0)
     ahead = 0.0
-    await until(lambda: 3590.0 < deadlines[-1] <= 3600.0)
+    await eventually(lambda: 3590.0 < deadlines[-1] <= 3600.0)
     running.cancel()
     await asyncio.wait([running])
 
 
 async def test_an_engine_that_is_gone_is_missed_for_its_machines_also_where_no_target_wants_it(
-    tmp_path, monkeypatch, until
+    tmp_path, monkeypatch
 ):
     monitors = []
 
@@ -119,7 +118,7 @@ async def test_an_engine_that_is_gone_is_missed_for_its_machines_also_where_no_t
     await record.close()
     (tmp_path / "state" / "docker.used").touch()
     running = asyncio.create_task(run_factory(options))
-    await until(lambda: monitors and "docker" in monitors[0].facts.engines_away)
+    await eventually(lambda: monitors and "docker" in monitors[0].facts.engines_away)
     running.cancel()
     await asyncio.wait([running])
 

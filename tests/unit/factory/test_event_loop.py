@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from tools.waiting import eventually
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import DatagramReceived, Notify, PersistEpoch, Send, Stopping, Woke
@@ -87,21 +88,21 @@ async def test_an_event_that_an_effect_causes_comes_after_the_event_at_hand():
     assert len(agent.seen) == 3
 
 
-async def test_what_the_kernel_holds_is_taken_before_a_timer_is_told(until):
+async def test_what_the_kernel_holds_is_taken_before_a_timer_is_told():
     agent = Scripted({})
     driver = _driver(agent, {}, lambda _most: driver.feed(DatagramReceived(b"held", THERE)))
     agent.timer = boot_seconds() + 0.01
     driver.feed(Stopping())
-    await until(lambda: any(isinstance(event, Woke) for event in agent.seen))
+    await eventually(lambda: any(isinstance(event, Woke) for event in agent.seen))
     assert [type(event) for event in agent.seen] == [Stopping, DatagramReceived, Woke]
 
 
-async def test_a_timer_that_comes_late_tells_how_late(until):
+async def test_a_timer_that_comes_late_tells_how_late():
     agent = Scripted({})
     driver = _driver(agent, {})
     agent.timer = boot_seconds() - 3.0
     driver.feed(Stopping())
-    await until(lambda: len(agent.seen) == 2)
+    await eventually(lambda: len(agent.seen) == 2)
     woke = agent.seen[1]
     assert isinstance(woke, Woke)
     assert 3.0 <= woke.stalled_seconds < 4.0

@@ -9,6 +9,7 @@ import psutil
 import pytest
 
 from tests import wording
+from tools.waiting import eventually
 from vacnet.factory import repositories
 from vacnet.factory.repositories import Repositories
 
@@ -63,49 +64,49 @@ def _directory(process):
         return ""
 
 
-async def test_one_is_held_as_long_as_it_is_needed(tree, until):
+async def test_one_is_held_as_long_as_it_is_needed(tree):
     async with _watching() as watched:
-        await until(lambda: len(_holders(tree / NAME)) == 1)
-        await until(lambda: watched.found == {NAME: None})
+        await eventually(lambda: len(_holders(tree / NAME)) == 1)
+        await eventually(lambda: watched.found == {NAME: None})
         watched.needed = set()
-        await until(lambda: not _holders(tree / NAME))
+        await eventually(lambda: not _holders(tree / NAME))
         watched.needed = {NAME}
-        await until(lambda: len(_holders(tree / NAME)) == 1)
-    await until(lambda: not _holders(tree / NAME))
+        await eventually(lambda: len(_holders(tree / NAME)) == 1)
+    await eventually(lambda: not _holders(tree / NAME))
 
 
-async def test_one_that_is_missing_or_a_mere_mount_point_is_away_until_it_is_there(tree, until):
+async def test_one_that_is_missing_or_a_mere_mount_point_is_away_until_it_is_there(tree):
     async with _watching() as watched:
         (tree / NAME / "software").rmdir()
-        await until(lambda: watched.code == "cvmfs.unavailable")
+        await eventually(lambda: watched.code == "cvmfs.unavailable")
         (tree / NAME / "software").mkdir()
-        await until(lambda: watched.found == {NAME: None})
+        await eventually(lambda: watched.found == {NAME: None})
         (tree / NAME).rename(tree / "elsewhere")
-        await until(lambda: watched.code == "cvmfs.unavailable")
+        await eventually(lambda: watched.code == "cvmfs.unavailable")
 
 
-async def test_one_that_could_not_get_a_file_is_away_for_a_while(tree, until, monkeypatch):
+async def test_one_that_could_not_get_a_file_is_away_for_a_while(tree, monkeypatch):
     monkeypatch.setattr(repositories, "FAILED_SECONDS", 3.0)
     async with _watching() as watched:
-        await until(lambda: watched.found == {NAME: None})
+        await eventually(lambda: watched.found == {NAME: None})
         os.setxattr(tree / NAME, "user.timestamp_last_ioerr", b"%d" % time.time())
-        await until(lambda: watched.code == "cvmfs.unreachable")
-        await until(lambda: watched.found == {NAME: None})
+        await eventually(lambda: watched.code == "cvmfs.unreachable")
+        await eventually(lambda: watched.found == {NAME: None})
 
 
-async def test_one_that_hangs_is_away_until_it_answers(tree, until, monkeypatch):
+async def test_one_that_hangs_is_away_until_it_answers(tree, monkeypatch):
     async with _watching() as watched:
-        await until(lambda: watched.found == {NAME: None})
+        await eventually(lambda: watched.found == {NAME: None})
         monkeypatch.setattr(repositories, "ANSWER_SECONDS", 1.0)
         (tree / NAME / "software").rmdir()  # another answer comes before the next wait, which is a short one
-        await until(lambda: watched.found[NAME])
+        await eventually(lambda: watched.found[NAME])
         (tree / NAME / "software").mkdir()
-        await until(lambda: watched.found == {NAME: None})
+        await eventually(lambda: watched.found == {NAME: None})
         (child,) = _holders(tree / NAME)
         child.suspend()
-        await until(lambda: watched.code == "cvmfs.hung")
+        await eventually(lambda: watched.code == "cvmfs.hung")
         wording.check(watched.found[NAME])
-        await until(lambda: watched.found == {NAME: None})
+        await eventually(lambda: watched.found == {NAME: None})
         assert child not in _holders(tree / NAME)
 
 
@@ -124,7 +125,7 @@ class Stuck:
         await self.gone.wait()
 
 
-async def test_no_second_child_asks_before_one_that_cannot_be_killed_is_gone(tree, until, monkeypatch):
+async def test_no_second_child_asks_before_one_that_cannot_be_killed_is_gone(tree, monkeypatch):
     started = []
 
     async def start(*_words, **_pipes):
@@ -135,17 +136,17 @@ async def test_no_second_child_asks_before_one_that_cannot_be_killed_is_gone(tre
     monkeypatch.setattr(repositories, "ANSWER_SECONDS", 0.05)
     monkeypatch.setattr(repositories, "END_SECONDS", 0.01)
     async with _watching() as watched:
-        await until(lambda: watched.code == "cvmfs.hung")
+        await eventually(lambda: watched.code == "cvmfs.hung")
         watched.needed = set()
-        await until(lambda: watched.found == {})
+        await eventually(lambda: watched.found == {})
         watched.needed = {NAME}
-        await until(lambda: watched.found)
+        await eventually(lambda: watched.found)
         assert [child.killed for child in started] == [True]
         started[0].gone.set()
-        await until(lambda: len(started) == 2)
+        await eventually(lambda: len(started) == 2)
 
 
-async def test_children_that_hang_are_no_more_than_there_may_be(tree, until, monkeypatch):
+async def test_children_that_hang_are_no_more_than_there_may_be(tree, monkeypatch):
     """Each release of a pipe may name others, while all of them hang."""
     started = []
 
@@ -161,14 +162,14 @@ async def test_children_that_hang_are_no_more_than_there_may_be(tree, until, mon
         for release in range(4):
             name = f"r{release}.example.org"
             watched.needed = {name}
-            await until(lambda name=name, release=release: release > 1 or name in watched.found)
+            await eventually(lambda name=name, release=release: release > 1 or name in watched.found)
         assert len(started) == 2
         started[0].gone.set()
-        await until(lambda: "r3.example.org" in watched.found)
+        await eventually(lambda: "r3.example.org" in watched.found)
         assert len(started) == 3
 
 
-async def test_a_host_without_room_for_a_process_tries_again(tree, until, monkeypatch):
+async def test_a_host_without_room_for_a_process_tries_again(tree, monkeypatch):
     real, tries = asyncio.create_subprocess_exec, []
 
     async def start(*words, **pipes):
@@ -179,12 +180,12 @@ async def test_a_host_without_room_for_a_process_tries_again(tree, until, monkey
 
     monkeypatch.setattr(asyncio, "create_subprocess_exec", start)
     async with _watching():
-        await until(lambda: _holders(tree / NAME))
+        await eventually(lambda: _holders(tree / NAME))
 
 
-async def test_of_too_many_those_that_are_not_held_count_as_good(tree, until, monkeypatch):
+async def test_of_too_many_those_that_are_not_held_count_as_good(tree, monkeypatch):
     monkeypatch.setattr(repositories, "REPOSITORIES_MAX", 1)
     async with _watching() as watched:
         watched.needed = {NAME, "b.example.org"}
-        await until(lambda: watched.found == {NAME: None, "b.example.org": None})
+        await eventually(lambda: watched.found == {NAME: None, "b.example.org": None})
         assert not _holders(tree / "b.example.org")

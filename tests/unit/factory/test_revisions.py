@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from tests import wording
 from tests.builders import make_settings
 from tests.unit.machines.conftest import harness  # noqa: F401 (a fixture)
-from tests.unit.machines.harness import until
 from tests.unit.machines.toy_engine import ToyRuntime
+from tools.waiting import eventually
 from vacnet.agent.events import MachineNotMade, WakeOrdered
 from vacnet.drivers.base import HangSafeReader
 from vacnet.factory.revisions import contents, files_watch, images, watch
@@ -82,7 +82,9 @@ class Host:
     async def look(self, seconds=0.125):
         self.stage.clock.boot += seconds
         targets = self.revisions.targets
-        await until(lambda: all(one.files.looked_at == self.stage.clock.boot for one in targets.values()))
+        await eventually(
+            lambda: all(one.files.looked_at == self.stage.clock.boot for one in targets.values())
+        )
 
     async def settle(self):
         await self.look()
@@ -241,7 +243,7 @@ async def test_a_file_system_that_hangs_is_reported_and_replaces_nothing(host, m
             first = host.revision
             assert host.revisions.problem("shop").code == "files.hung"
             released.set()
-            await until(lambda: host.revisions.targets["shop"].files.contents.digest)
+            await eventually(lambda: host.revisions.targets["shop"].files.contents.digest)
             assert await host.settle() == first
     finally:
         released.set()
@@ -279,7 +281,7 @@ async def slow_read(host, monkeypatch, *, new_settings):
     monkeypatch.setattr(HangSafeReader, "run", run_late)
     if new_settings:
         host.edit(new_settings)
-    await until(waiting.is_set)
+    await eventually(waiting.is_set)
     host.stage.clock.boot += 10
     yield
     host.stage.clock.boot += 10
@@ -364,7 +366,7 @@ async def test_a_target_that_waits_for_its_image_has_not_failed_and_is_woken_whe
     async with host.running():
         task = asyncio.create_task(Images(host.revisions, drivers, None, fed.append, lambda: None).run())
         host.manager.start(host.stage.request("waits", host.revisions.definition("shop")))
-        await until(lambda: fed)
+        await eventually(lambda: fed)
         task.cancel()
         await asyncio.wait([task])
     assert (fed, pulling) == ([WakeOrdered("shop")], [])
@@ -385,10 +387,10 @@ async def test_a_restart_that_failed_is_tried_again_at_once_after_an_edit_of_the
         fetcher = Images(host.revisions, drivers, drivers, [].append, lambda: None)
         task = asyncio.create_task(fetcher.run())
         host.revisions.order_restart("shop", 1)
-        await until(lambda: fetcher.failure("shop"))
+        await eventually(lambda: fetcher.failure("shop"))
         host.edit('[runtimes.docker]\npull_policy = "never"')
         assert fetcher.failure("shop") is None
-        await until(lambda: host.revisions.targets["shop"].saved.restarts_pulled == 1)
+        await eventually(lambda: host.revisions.targets["shop"].saved.restarts_pulled == 1)
         task.cancel()
         await asyncio.wait([task])
 
@@ -428,7 +430,7 @@ async def test_an_edit_that_writes_no_file_has_its_time(host, edit):
     (host.folder / "extra").touch()
     prepared = shutil.copytree(host.folder, host.config / "new")
     before = stamp()
-    await until(lambda: stamp() > before)
+    await eventually(lambda: stamp() > before)
     if edit == "remove a file":
         (host.folder / "extra").unlink()
     else:

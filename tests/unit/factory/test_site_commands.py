@@ -4,6 +4,7 @@ import asyncio
 import os
 import subprocess
 from contextlib import asynccontextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 from tests import wording
 from tests.unit.machines.conftest import harness  # noqa: F401 (a fixture)
 from tests.unit.machines.harness import PROCESS
+from tools.waiting import eventually
 from vacnet.agent.events import RoomFreed
 from vacnet.api.conditions import Topic
 from vacnet.api.rules import Rule
@@ -91,10 +93,7 @@ class Host:
         return problem.code
 
 
-async def until(condition):
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110 (other processes bring it about)
-            await asyncio.sleep(0.01)
+until = partial(eventually, seconds=30, poll_seconds=0.01)
 
 
 @asynccontextmanager

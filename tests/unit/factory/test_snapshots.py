@@ -10,6 +10,7 @@ import pytest
 
 from tests.support import scenes
 from tests.support.answer_builders import make_machine
+from tools.waiting import eventually
 from vacnet.api.answers import Machines
 from vacnet.factory.past import snapshots
 from vacnet.factory.past.snapshots import FILE, SnapshotContent, Snapshots, packed, unpacked
@@ -85,10 +86,10 @@ def test_a_bomb_is_not_unpacked():
         unpacked(Snapshot(1.0, bomb))
 
 
-async def test_snapshots_are_stored_regularly_and_can_be_found(tmp_path, waits, until):
+async def test_snapshots_are_stored_regularly_and_can_be_found(tmp_path, waits):
     album, seen = Snapshots(tmp_path), Present()
     album.begin(seen)
-    await until(lambda: seen.looks >= 4)
+    await eventually(lambda: seen.looks >= 4)
     await album.close()
     assert waits[0] == snapshots.FIRST_SECONDS
     size = len(packed(SnapshotContent(scenes.HEALTHY, seen.machines_now.machines)))
@@ -107,12 +108,12 @@ async def test_snapshots_are_stored_regularly_and_can_be_found(tmp_path, waits, 
     assert (none.made, none.space, none.first) == (None, None, scenes.NOW + 10)
 
 
-async def test_a_large_space_is_kept_less_often(tmp_path, waits, until):
+async def test_a_large_space_is_kept_less_often(tmp_path, waits):
     album, seen = Snapshots(tmp_path), Present()
     many = (make_machine(1, f"{n * 7919}", "running", id=f"{n * 104729:x}") for n in range(5_000))
     seen.machines_now = msgspec.structs.replace(seen.machines_now, machines=tuple(many))
     album.begin(seen)
-    await until(lambda: seen.looks >= 2)
+    await eventually(lambda: seen.looks >= 2)
     await album.close()
     body = packed(SnapshotContent(await seen.space(), seen.machines_now.machines))
     assert waits[1] == pytest.approx(interval_seconds(len(body)), rel=0.01)
@@ -136,9 +137,7 @@ async def test_a_disk_error_is_logged_once_and_the_factory_goes_on(tmp_path, tol
     assert answer.first is None
 
 
-async def test_a_full_disk_is_logged_again_only_if_the_error_changes(
-    tmp_path, told, waits, until, monkeypatch
-):
+async def test_a_full_disk_is_logged_again_only_if_the_error_changes(tmp_path, told, waits, monkeypatch):
     words = ["database or disk is full"]
 
     def full(self, time, body):
@@ -151,14 +150,14 @@ async def test_a_full_disk_is_logged_again_only_if_the_error_changes(
     warned = []
     album, seen = Snapshots(tmp_path, lambda lines: warned.append(list(lines))), Present()
     album.begin(seen)
-    await until(lambda: seen.looks >= 5)
+    await eventually(lambda: seen.looks >= 5)
     assert told == [f"record.no-pictures {FILE}: {words[0]} True"]
     assert words[0] in str(warned[-1][0])
     words[0] = "disk I/O error"
-    await until(lambda: len(told) == 2)
+    await eventually(lambda: len(told) == 2)
     words[0] = ""
     looks = seen.looks
-    await until(lambda: seen.looks >= looks + 3)
+    await eventually(lambda: seen.looks >= looks + 3)
     answer = await album.past(HERE, 5.0, 1e12, 0)
     await album.close()
     assert answer.space is not None
@@ -166,14 +165,14 @@ async def test_a_full_disk_is_logged_again_only_if_the_error_changes(
     assert warned[-1] == []
 
 
-async def test_a_failed_snapshot_does_not_stop_later_ones(tmp_path, told, waits, until):
+async def test_a_failed_snapshot_does_not_stop_later_ones(tmp_path, told, waits):
     album, seen = Snapshots(tmp_path), Present()
     seen.machines_now = cast("Machines", None)
     album.begin(seen)
-    await until(lambda: len(told) == 1)
+    await eventually(lambda: len(told) == 1)
     seen.machines_now = scenes.MACHINES["working"]
     looks = seen.looks
-    await until(lambda: seen.looks >= looks + 2)
+    await eventually(lambda: seen.looks >= looks + 2)
     answer = await album.past(HERE, 5.0, 1e12, 0)
     await album.close()
     assert answer.space is not None

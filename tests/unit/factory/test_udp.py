@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests import wording
+from tools.waiting import eventually
 from vacnet.factory import udp
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.udp import DATAGRAMS_A_TURN, Endpoint, reply_address, watch_losses
@@ -41,34 +42,34 @@ def test_a_drain_takes_no_more_than_it_is_told(endpoint, received):
     assert received == [b"%d" % number for number in range(100)]
 
 
-async def test_the_loop_hands_over_what_comes(endpoint, received, until):
+async def test_the_loop_hands_over_what_comes(endpoint, received):
     loop = asyncio.get_running_loop()
     endpoint.watch(loop)
     _send(200, endpoint.addresses()[0])
-    await until(lambda: len(received) == 200)
+    await eventually(lambda: len(received) == 200)
     endpoint.unwatch(loop)
 
 
 @pytest.mark.parametrize("beat_seconds", [5.0, 60.0])
-async def test_what_comes_without_end_is_taken_together_and_whole(endpoint, received, until, beat_seconds):
+async def test_what_comes_without_end_is_taken_together_and_whole(endpoint, received, beat_seconds):
     loop = asyncio.get_running_loop()
     endpoint.watch(loop, HeartbeatInterval(beat_seconds))
     for sent in range(1, 20):
         _send(10, endpoint.addresses()[0])
-        await until(lambda sent=sent: len(received) == 10 * sent)
+        await eventually(lambda sent=sent: len(received) == 10 * sent)
     endpoint.unwatch(loop)
 
 
-async def test_the_first_datagram_is_read_at_once_and_the_next_waits_for_its_batch(endpoint, received, until):
+async def test_the_first_datagram_is_read_at_once_and_the_next_waits_for_its_batch(endpoint, received):
     loop = asyncio.get_running_loop()
     endpoint.watch(loop, HeartbeatInterval(1e15))  # the first must not wait, even soon after a boot
     _send(1, endpoint.addresses()[0])
-    await until(lambda: len(received) == 1)
+    await eventually(lambda: len(received) == 1)
     _send(1, endpoint.addresses()[0])
     for _ in range(100):
         await asyncio.sleep(0)
     assert len(received) == 1
-    await until(lambda: endpoint.drain(DATAGRAMS_A_TURN) or len(received) == 2)
+    await eventually(lambda: endpoint.drain(DATAGRAMS_A_TURN) or len(received) == 2)
     endpoint.unwatch(loop)
 
 

@@ -12,6 +12,7 @@ from tests.builders import make_settings
 from tests.support.answer_builders import NOW, make_machine, make_target
 from tests.unit.factory.vac_client import VacClient
 from tools.space.space import free_ports
+from tools.waiting import eventually
 from vacnet.api.space import OutcomeState, SpaceView
 from vacnet.config.model import Target
 from vacnet.factory.health.warnings import Warnings
@@ -167,7 +168,7 @@ async def ask(monkeypatch):
     started = []
     monkeypatch.setattr(responder, "view_of", _Factory.view)
 
-    async def ask(*datagrams, lines="", machines=2, until=None):
+    async def ask(*datagrams, lines="", machines=2, until_received=False):
         factory = _Factory(lines, machines)
         started.append(vac := VacResponder(factory, factory.events.append))
         vac.start()
@@ -176,8 +177,8 @@ async def ask(monkeypatch):
             ours.settimeout(0)
             for datagram in datagrams:
                 ours.sendto(datagram, ("127.0.0.1", factory.port))
-            if until:
-                await until(lambda: vac._endpoint.counters["received"] == len(datagrams))
+            if until_received:
+                await eventually(lambda: vac._endpoint.counters["received"] == len(datagrams))
             found = []
             while True:
                 try:
@@ -195,9 +196,9 @@ def _question(**changes):
     return json.dumps(question | changes).encode()
 
 
-async def test_a_question_in_new_or_old_words_is_answered_with_its_cookie(ask, until):
+async def test_a_question_in_new_or_old_words_is_answered_with_its_cookie(ask):
     old = json.dumps({"method": "machines", "space": SPACE, "cookie": "old"}).encode()
-    factory, found = await ask(_question(), old, until=until)
+    factory, found = await ask(_question(), old, until_received=True)
     assert [message["cookie"] for message in found] == ["a cookie"] * 2 + ["old"] * 2
     assert (factory.reads, factory.events) == (1, [])
 
@@ -217,8 +218,8 @@ async def test_a_question_in_new_or_old_words_is_answered_with_its_cookie(ask, u
         pytest.param(b"", "", "invalid", id="empty"),
     ],
 )
-async def test_anything_else_gets_no_answer_and_is_logged_once(ask, until, datagram, lines, code):
-    factory, found = await ask(datagram, datagram, lines=lines, until=until)
+async def test_anything_else_gets_no_answer_and_is_logged_once(ask, datagram, lines, code):
+    factory, found = await ask(datagram, datagram, lines=lines, until_received=True)
     assert found == []
     (event,), (problem,) = factory.events, factory.warnings.current()
     assert (event.name, event.warning, problem.code) == ("vacquery.unanswered", True, f"vacquery.{code}")
@@ -227,10 +228,10 @@ async def test_anything_else_gets_no_answer_and_is_logged_once(ask, until, datag
         wording.check(problem)
 
 
-async def test_no_more_is_sent_in_a_second_than_the_limit_and_one_answer(ask, until, monkeypatch):
+async def test_no_more_is_sent_in_a_second_than_the_limit_and_one_answer(ask, monkeypatch):
     monkeypatch.setattr(responder, "ANSWERS_A_SECOND", 30)
     monkeypatch.setattr(responder, "boot_seconds", lambda: 100.0)
-    _, found = await ask(*[_question()] * 9, machines=20, until=until)
+    _, found = await ask(*[_question()] * 9, machines=20, until_received=True)
     assert len(found) == 40
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.unit.fetch.test_queue_commands import command
 from tests.unit.fetch.test_tokens import _has_ended
-from tests.unit.machines.harness import until
+from tools.waiting import eventually
 from vacnet.fetch import commands
 from vacnet.fetch.commands import CommandRunner, Output
 
@@ -44,4 +44,4 @@ async def test_a_cancelled_command_is_reaped_and_its_children_are_killed(
         await asyncio.sleep(0)
     assert task.cancelled()
     assert shell.returncode is not None
-    await until(lambda: _has_ended(child))
+    await eventually(lambda: _has_ended(child))

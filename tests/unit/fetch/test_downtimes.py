@@ -10,6 +10,7 @@ import pytest
 from tests.unit.fetch.fetch_samples import new_fetcher, record
 from tests.unit.fetch.fetch_servers import answer, says, serving
 from tests.unit.fetch.test_gocdb import CE, END, REGISTERED, SE, SITE, START, document, downtime
+from tools.waiting import eventually
 from vacnet.config.sections import DowntimeSettings
 from vacnet.fetch import downtimes
 from vacnet.fetch.downtimes import BYTES_MAX, HOUR, Downtimes
@@ -50,12 +51,6 @@ class Site:
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def until(condition):
-    async with asyncio.timeout(10):
-        while not condition():  # noqa: ASYNC110 (the condition is no event of this loop)
-            await asyncio.sleep(0.001)
-
-
 @pytest.fixture
 def site(fetcher, wall, monkeypatch):
     monkeypatch.setattr(downtimes, "CHECK_SECONDS", 0.001)
@@ -68,16 +63,16 @@ async def test_a_host_is_drained_before_an_outage_and_until_its_end(site):
     async with serving(says(OUTAGE)) as server:
         site.follow(server)
         async with site.running():
-            await until(lambda: site.changes)
+            await eventually(lambda: site.changes)
             assert site.downtimes.deadline() == START  # machines know it as soon as the site does
             assert site.downtimes.draining() is None
             site.wall.now = START - DAY
-            await until(lambda: site.changes == 2)
+            await eventually(lambda: site.changes == 2)
             assert site.downtimes.draining().end == END
             site.wall.now = END - 1
             assert (site.downtimes.draining().end, site.downtimes.deadline()) == (END, START)
             site.wall.now = END
-            await until(lambda: site.changes == 3)
+            await eventually(lambda: site.changes == 3)
     assert (site.downtimes.draining(), site.downtimes.deadline()) == (None, None)
     assert [event.name for event in site.events] == ["downtime.drains", "downtime.over"]
     assert "/gocdbpi/public/?method=get_downtime&topentity=UKI-EXAMPLE&windowstart=2026-12-01&scope= " in (
@@ -91,7 +86,7 @@ async def test_an_outage_that_was_entered_late_ends_no_machine(site):
     async with serving(says(late)) as server:
         site.follow(server)
         async with site.running():
-            await until(site.downtimes.draining)
+            await eventually(site.downtimes.draining)
     assert site.downtimes.deadline() is None
 
 
@@ -110,7 +105,7 @@ async def test_an_outage_of_all_services_drains_also_after_a_restart(site, cache
     async with serving(gocdb(answer(REGISTERED))) as server:
         site.follow(server)
         async with site.running():
-            await until(site.downtimes.draining)
+            await eventually(site.downtimes.draining)
             assert (site.downtimes.deadline(), site.problems) == (START, ())
         restarted = Site(new_fetcher(cache, site.wall), site.wall)
         restarted.follow(server)
@@ -125,7 +120,7 @@ async def test_a_missing_list_of_services_is_reported(site, services):
     async with serving(gocdb(services)) as server:
         site.follow(server)
         async with site.running():
-            await until(lambda: site.problems)
+            await eventually(lambda: site.problems)
     record(site.problems[0])
     assert site.downtimes.draining() is None
 
@@ -149,7 +144,7 @@ async def test_the_last_answer_holds_whatever_comes_after_it_also_after_a_restar
     async with serving(says(OUTAGE, bad)) as server:
         site.follow(server)
         async with site.running():
-            await until(lambda: site.problems)
+            await eventually(lambda: site.problems)
             assert site.downtimes.draining().end == END
             assert site.problems[0].code == code
             record(site.problems[0])
@@ -166,7 +161,7 @@ async def test_in_a_new_month_the_answer_of_the_last_one_still_counts(site, cach
     async with serving(says(answer(document(downtime(FORMATED_END_DATE=end))))) as server:
         site.follow(server)
         async with site.running():
-            await until(lambda: site.changes)
+            await eventually(lambda: site.changes)
         site.wall.now = START + 13 * DAY
         assert time.gmtime(site.wall.now)[:2] == (2027, 1)
         restarted = Site(new_fetcher(cache, site.wall), site.wall)
@@ -178,7 +173,7 @@ async def test_without_any_answer_there_is_a_warning_and_no_drain(site):
     async with serving(says(answer(b"", status="500 No"))) as server:
         site.follow(server)
         async with site.running():
-            await until(lambda: site.problems)
+            await eventually(lambda: site.problems)
     record(site.problems[0])
     assert site.downtimes.draining() is None
 
@@ -189,7 +184,7 @@ async def test_an_outage_that_is_taken_back_ends_its_drain(site, monkeypatch):
     async with serving(says(OUTAGE, OUTAGE, NONE)) as server:
         site.follow(server)
         async with site.running():
-            await until(lambda: len(site.events) == 2)
+            await eventually(lambda: len(site.events) == 2)
     assert [event.name for event in site.events] == ["downtime.drains", "downtime.over"]
 
 
@@ -198,7 +193,7 @@ async def test_settings_take_effect_at_once(site):
     async with serving(says(OUTAGE)) as server:
         site.follow(server)
         async with site.running():
-            await until(site.downtimes.draining)
+            await eventually(site.downtimes.draining)
             site.follow(server, hours_before=0.5)
             assert site.downtimes.draining() is None
             site.follow(server, services=("SRM",))
@@ -206,7 +201,7 @@ async def test_settings_take_effect_at_once(site):
             site.follow(server)
             assert site.downtimes.draining()
             site.downtimes.set_settings(DowntimeSettings())
-            await until(lambda: site.events[-1].name == "downtime.over")
+            await eventually(lambda: site.events[-1].name == "downtime.over")
 
 
 async def test_gocdb_is_not_polled_by_default(site):

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+from functools import partial
 
 import msgspec
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from tests.builders import make_settings
 from tests.unit.fetch.fetch_samples import new_fetcher, record
 from tests.unit.fetch.fetch_servers import answer, says, serving
+from tools.waiting import eventually
 from vacnet.config.model import Model
 from vacnet.config.pipe import ParsedPipe
 from vacnet.config.site import PipeSource
@@ -71,10 +73,7 @@ async def _running(poller):
         await task
 
 
-async def _until(condition):
-    async with asyncio.timeout(DEADLINE_SECONDS):
-        while not condition():  # noqa: ASYNC110 (what is waited for has no event)
-            await asyncio.sleep(0.01)
+_until = partial(eventually, seconds=DEADLINE_SECONDS, poll_seconds=0.01)
 
 
 @pytest.fixture(autouse=True)

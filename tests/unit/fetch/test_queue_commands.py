@@ -8,8 +8,8 @@ import pytest
 
 from tests import wording
 from tests.unit.fetch.test_tokens import _has_ended
-from tests.unit.machines.harness import until
 from tests.unit.test_tasks import no_thread
+from tools.waiting import eventually
 from vacnet.brokers.command import JobCounter
 from vacnet.brokers.counts import JOBS_MAX, Count
 from vacnet.fetch.commands import quote_output
@@ -77,14 +77,14 @@ async def test_a_command_that_hangs_is_killed_with_its_children(tmp_path, monkey
     monkeypatch.setattr("vacnet.brokers.command.TIMEOUT_SECONDS", 0.5)
     with wording.raises(UnavailableError, "queue.timeout"):
         await JobCounter().count(command(tmp_path, f"sleep 600 & echo $! >{tmp_path}/child; echo 1; wait"))
-    await until(lambda: _has_ended(int((tmp_path / "child").read_text())))
+    await eventually(lambda: _has_ended(int((tmp_path / "child").read_text())))
 
 
 @pytest.mark.parametrize("output", [">/dev/null", ""], ids=["closes its output", "keeps it open"])
 async def test_a_command_that_answers_leaves_no_children(tmp_path, output):
     line = command(tmp_path, f"sleep 600 {output} & echo $! >{tmp_path}/child; echo 1")
     assert await JobCounter().count(line) == Count(1)
-    await until(lambda: _has_ended(int((tmp_path / "child").read_text())))
+    await eventually(lambda: _has_ended(int((tmp_path / "child").read_text())))
 
 
 async def test_a_command_never_runs_twice_at_once(tmp_path):

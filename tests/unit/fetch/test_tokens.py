@@ -9,7 +9,7 @@ import pytest
 from msgspec import structs
 
 from tests.unit.fetch.fetch_samples import raises_recorded, record
-from tests.unit.machines.harness import until
+from tools.waiting import eventually
 from vacnet.config.model import Target
 from vacnet.drivers.base import HangSafeReader
 from vacnet.fetch import credentials
@@ -110,7 +110,7 @@ async def test_a_command_that_hangs_is_ended_with_all_that_it_started(tmp_path, 
     target = command(tmp_path, f"sleep 600 & echo $! >{tmp_path}/child; wait")
     with raises_recorded("token.timeout"):
         await source.get(target)
-    await until(lambda: _has_ended(int((tmp_path / "child").read_text())))
+    await eventually(lambda: _has_ended(int((tmp_path / "child").read_text())))
 
 
 def _has_ended(pid):

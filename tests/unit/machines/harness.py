@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.machines.toy_engine import ToyEngine, ToyRuntime
+from tools.waiting import eventually
 from vacnet.agent.events import Event, MachineEnded, Notify, StartMachine, Ticket
 from vacnet.config.model import Model, Target
 from vacnet.machines.driver import UnavailableError
@@ -139,7 +140,9 @@ class Harness:
     async def started(self, manager, uuid="uuid-1", target=PROCESS):
         """Make a machine and return its id once it runs."""
         manager.start(self.request(uuid, target))
-        await until(lambda: any(view.uuid == uuid and view.state == "running" for view in manager.live()))
+        await eventually(
+            lambda: any(view.uuid == uuid and view.state == "running" for view in manager.live())
+        )
         return next(view.id for view in manager.live() if view.uuid == uuid)
 
     def request(self, uuid="uuid-1", target=PROCESS, *, lives=3600.0):
@@ -153,7 +156,7 @@ class Harness:
 
     async def ended(self, uuid="uuid-1"):
         """Return how a machine ended once that is told."""
-        await until(lambda: self.ends(uuid) != [])
+        await eventually(lambda: self.ends(uuid) != [])
         return self.ends(uuid)[0]
 
     def ends(self, uuid):
@@ -172,10 +175,3 @@ async def open_record(state, clock):
         boottime=clock.boottime,
         boot_id="boot-1",
     )
-
-
-async def until(true, seconds=10.0):
-    """Wait for a condition."""
-    async with asyncio.timeout(seconds):
-        while not true():  # noqa: ASYNC110 (a test waits for what anybody may change)
-            await asyncio.sleep(0.001)

@@ -14,8 +14,9 @@ from dataclasses import dataclass, field
 from msgspec import structs
 from msgspec.structs import replace
 
-from tests.unit.machines.harness import PROCESS, Harness, until
+from tests.unit.machines.harness import PROCESS, Harness
 from tests.unit.machines.invariants import untold_deadlines, what_is_wrong
+from tools.waiting import eventually
 from vacnet.agent.events import RestoredMachine
 from vacnet.gossip.rows import BackoffWindow
 from vacnet.machines.manager import MachineManager
@@ -97,7 +98,7 @@ class Stage:
         """Stop a machine and wait until the engine has ended it."""
         self.truth[machine_id] = "100 drain"
         self.manager.stop(uuid, "drain")
-        await until(lambda: machine_id not in self.harness.engine.running)
+        await eventually(lambda: machine_id not in self.harness.engine.running)
 
     def stop_by_id(self, machine_id):
         """Stop a machine if the manager has it and is sure of it; a kill may come before that is written."""
@@ -170,7 +171,7 @@ class Stage:
     async def _act(self, script, *, settle):
         await script(self)
         if settle:
-            await until(self._settled, self.patience_seconds)
+            await eventually(self._settled, seconds=self.patience_seconds)
 
     def _settled(self):
         return not self.manager.live() and not self.harness.engine.objects
@@ -256,7 +257,9 @@ async def _calm(stage):
     harness.engine.away = harness.engine.refusal = harness.sources.away = ""
     harness.engine.away_for_starts = harness.engine.forget_fails = ""
     harness.engine.gate = harness.sources.gate = None
-    await until(lambda: _all_known(stage) and not untold_deadlines(stage), stage.patience_seconds)
+    await eventually(
+        lambda: _all_known(stage) and not untold_deadlines(stage), seconds=stage.patience_seconds
+    )
     unfinished = {row.id for row in await harness.record.machines(unfinished=True)}
     for machine_id in unfinished.intersection(harness.engine.running):
         if stage.truth.get(machine_id) == "100 drain":

@@ -4,8 +4,8 @@ import asyncio
 
 from msgspec.structs import replace
 
-from tests.unit.machines.harness import until
 from tests.unit.machines.kills import TARGET, Story
+from tools.waiting import eventually
 from vacnet.agent.events import AskToLeave
 from vacnet.machines.machine import REMOVED
 from vacnet.outcomes import SPARE_NOT_NEEDED
@@ -24,7 +24,7 @@ async def _start_only(stage):
 
 async def _request_and_wait(stage):
     stage.request()
-    await until(lambda: stage.harness.events_of("uuid-1") != [])
+    await eventually(lambda: stage.harness.events_of("uuid-1") != [])
 
 
 async def _sources_away(stage):
@@ -51,7 +51,7 @@ def _at_once(do):
     async def script(stage):
         stage.request()
         do(stage)
-        await until(lambda: stage.harness.events_of("uuid-1") != [])
+        await eventually(lambda: stage.harness.events_of("uuid-1") != [])
         for machine_id in stage.harness.engine.running:
             stage.end(machine_id)
 
@@ -64,10 +64,10 @@ def _while_fetching(do):
     async def script(stage):
         gate = stage.harness.sources.close_gate()
         stage.request()
-        await until(lambda: stage.harness.sources.waiting > 0)
+        await eventually(lambda: stage.harness.sources.waiting > 0)
         do(stage)
         gate.set()
-        await until(lambda: stage.harness.events_of("uuid-1") != [])
+        await eventually(lambda: stage.harness.events_of("uuid-1") != [])
         for machine_id in stage.harness.engine.running:
             stage.end(machine_id)
 
@@ -86,21 +86,21 @@ async def _started_and_lowered(stage):
     machine_id = await stage.start()
     before = stage.manager.live()[0].deadline
     _lower(stage)
-    await until(lambda: stage.manager.live()[0].deadline < before)
+    await eventually(lambda: stage.manager.live()[0].deadline < before)
     stage.end(machine_id)
 
 
 async def _asked_to_leave(stage):
     machine_id = await stage.harness.started(stage.manager, "uuid-1", replace(TARGET, idle_seconds=60))
     stage.manager.ask_to_leave(AskToLeave("uuid-1", stage.harness.clock.boot, "", "it is not needed"))
-    await until(lambda: machine_id in stage.harness.engine.asked)
+    await eventually(lambda: machine_id in stage.harness.engine.asked)
     stage.end(machine_id)
 
 
 async def _proved(stage):
     machine_id = await stage.start()
     stage.harness.prove(machine_id)
-    await until(lambda: "MachineProved" in stage.harness.events_of("uuid-1"))
+    await eventually(lambda: "MachineProved" in stage.harness.events_of("uuid-1"))
     stage.end(machine_id)
 
 
@@ -124,7 +124,7 @@ async def _stop_unheard(stage):
     stage.harness.engine.away = AWAY
     stage.truth[machine_id] = "100 drain"
     _stop(stage)
-    await until(lambda: any(view.state == "stopping" for view in stage.manager.live()))
+    await eventually(lambda: any(view.state == "stopping" for view in stage.manager.live()))
     return machine_id
 
 
@@ -136,15 +136,15 @@ def _failed_to_stop(stage, machine_id):
 
 async def _stop_heard_late(stage):
     machine_id = await _stop_unheard(stage)
-    await until(lambda: _failed_to_stop(stage, machine_id))
+    await eventually(lambda: _failed_to_stop(stage, machine_id))
     stage.harness.engine.away = ""
-    await until(lambda: machine_id not in stage.harness.engine.running)
+    await eventually(lambda: machine_id not in stage.harness.engine.running)
 
 
 async def _proved_while_stopping(stage):
     machine_id = await _stop_unheard(stage)
     stage.harness.prove(machine_id)
-    await until(lambda: "MachineProved" in stage.harness.events_of("uuid-1"))
+    await eventually(lambda: "MachineProved" in stage.harness.events_of("uuid-1"))
     stage.harness.engine.away = ""
 
 
@@ -152,10 +152,10 @@ async def _reprieved(stage):
     machine_id, engine = await stage.start(), stage.harness.engine
     engine.grace_over = asyncio.Event()
     stage.manager.stop("uuid-1", SPARE_NOT_NEEDED)
-    await until(lambda: machine_id in engine.stops)
+    await eventually(lambda: machine_id in engine.stops)
     stage.harness.prove(machine_id)
     try:
-        await until(lambda: machine_id in engine.cancelled_stops)
+        await eventually(lambda: machine_id in engine.cancelled_stops)
     finally:
         engine.grace_over.set()
     stage.end(machine_id)
@@ -187,7 +187,7 @@ async def _end_all(stage):
 async def _stop_unseen(stage):
     """End a machine of which only the record is seen: what the engine then shows is left over."""
     _stop(stage)
-    await until(lambda: stage.harness.events_of("uuid-1") == ["MachineEnded"])
+    await eventually(lambda: stage.harness.events_of("uuid-1") == ["MachineEnded"])
     stage.harness.engine.away = ""
 
 

@@ -7,10 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.machines.harness import PROCESS, until
+from tests.unit.machines.harness import PROCESS
 from tests.unit.machines.samples import HOST, spec
 from tests.unit.machines.toy_engine import ToyObject, ToyRuntime
 from tests.unit.record.record_samples import accounting_rows
+from tools.waiting import eventually
 from vacnet.agent.events import MachineAdopted, MachineEnded, MachineProved, MachineStarted, Ticket
 from vacnet.agent.starts import OPEN_TICKET
 from vacnet.gossip.rows import BackoffWindow, initial_window
@@ -35,7 +36,7 @@ async def test_a_running_machine_is_restored_with_its_ticket_and_told_nothing_an
     async with harness.running() as manager:
         (restored,) = harness.restored
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 2)
+        await eventually(lambda: harness.engine.looks > looks + 2)
         assert [view.state for view in manager.live()] == ["running"]
     assert (restored.uuid, restored.ticket, restored.started_at) == ("uuid-1", TICKET, 500.0)
     assert harness.events == []
@@ -100,7 +101,7 @@ async def test_while_its_engine_is_away_nothing_is_concluded_of_a_machine_and_la
     async with harness.running() as manager:
         assert [machine.uuid for machine in harness.restored] == ["uuid-1"]
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 3)
+        await eventually(lambda: harness.engine.looks > looks + 3)
         harness.engine.away = ""
         machine_id = harness.engine.running[0]
         harness.engine.end(machine_id, message="200 done")
@@ -148,14 +149,14 @@ async def test_after_a_reboot_machines_of_an_engine_that_stays_away_give_their_r
     _reboot(harness, down_seconds=100.0)
     async with harness.running() as manager:
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 3)
+        await eventually(lambda: harness.engine.looks > looks + 3)
         assert [view.state for view in manager.live()] == ["running"], "the engine may be slow to start"
         harness.clock.boot += 601.0
         ended = await harness.ended()
         assert str(ended.outcome.message) == "100 host rebooted"
         assert ended.lived_seconds == pytest.approx(93.0), "not the time since the boot"
         harness.engine.away = ""
-        await until(lambda: harness.engine.objects == {})
+        await eventually(lambda: harness.engine.objects == {})
     assert len(harness.ends("uuid-1")) == 1
 
 
@@ -168,7 +169,7 @@ async def test_a_remote_machine_outlives_a_reboot_even_if_its_engine_stays_away(
     async with harness.running() as manager:
         harness.clock.boot += 601.0
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 3)
+        await eventually(lambda: harness.engine.looks > looks + 3)
         assert [view.state for view in manager.live()] == ["running"]
         harness.engine.away = ""
         harness.engine.end(machine_id, message="300 no work")
@@ -194,7 +195,7 @@ async def test_a_deadline_of_an_earlier_boot_holds_by_wall_time(harness):
     async with harness.running() as manager:
         harness.clock.boot += 3490.0
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 2)
+        await eventually(lambda: harness.engine.looks > looks + 2)
         assert [view.state for view in manager.live()] == ["running"]
         harness.clock.boot += 20.0
         assert (await harness.ended()).outcome.message == Message(100, DEADLINE_REASON)
@@ -206,7 +207,7 @@ async def test_an_object_without_a_record_is_adopted_from_its_directory_with_a_w
     await harness.lose_record()
     async with harness.running() as manager:
         (restored,) = harness.restored
-        await until(lambda: [view.state for view in manager.live()] == ["running"])
+        await eventually(lambda: [view.state for view in manager.live()] == ["running"])
         view = manager.live()[0]
     assert (restored.uuid, restored.ticket, restored.started_at) == ("uuid-1", TICKET, 500.0)
     assert (view.id, view.memory_bytes, view.deadline) == (machine_id, 2 << 30, 1_004_100.0)
@@ -228,9 +229,9 @@ async def test_an_object_without_a_record_whose_engine_was_away_at_the_start_is_
     async with harness.running() as manager:
         assert harness.restored == ()
         harness.engine.away = ""
-        await until(lambda: [view.state for view in manager.live()] == ["running"])
+        await eventually(lambda: [view.state for view in manager.live()] == ["running"])
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 2)
+        await eventually(lambda: harness.engine.looks > looks + 2)
     (adopted,) = harness.events
     assert isinstance(adopted, MachineAdopted)
     assert (adopted.machine.uuid, adopted.machine.processors) == ("uuid-1", 1)
@@ -243,7 +244,7 @@ async def test_what_was_restored_at_the_start_is_not_told_as_adopted_besides(har
     await harness.lose_record()
     harness.events.clear()
     async with harness.running() as manager:
-        await until(lambda: [view.state for view in manager.live()] == ["running"])
+        await eventually(lambda: [view.state for view in manager.live()] == ["running"])
     assert ([machine.uuid for machine in harness.restored], harness.events) == (["uuid-1"], [])
 
 
@@ -270,7 +271,7 @@ async def test_the_agent_is_told_of_a_machine_that_has_asked_for_nothing_yet_and
     async with harness.running():
         assert [machine.silent for machine in harness.restored] == [True]
         (machines / machine_id / NEVER_ASKED).unlink()
-        await until(lambda: harness.events[-1] == MachineStarted("uuid-1"))
+        await eventually(lambda: harness.events[-1] == MachineStarted("uuid-1"))
 
 
 async def test_a_proof_written_while_the_factory_was_dead_is_told_before_the_end(harness):
@@ -303,12 +304,12 @@ async def test_a_proof_written_while_the_host_went_down_is_told_before_the_end(h
 async def test_without_its_directory_too_it_is_adopted_from_its_labels(harness, ticket):
     async with harness.running() as manager:
         manager.start(replace(harness.request("uuid-1"), ticket=ticket))
-        await until(lambda: "MachineStarted" in harness.events_of("uuid-1"))
+        await eventually(lambda: "MachineStarted" in harness.events_of("uuid-1"))
         (machine_id,) = harness.engine.running
     await harness.lose_record()
     shutil.rmtree(harness.state / "machines")
     async with harness.running() as manager:
-        await until(lambda: [view.state for view in manager.live()] == ["running"])
+        await eventually(lambda: [view.state for view in manager.live()] == ["running"])
         view = manager.live()[0]
         harness.engine.end(machine_id, exit_code=0)
         ended = await harness.ended()
@@ -324,7 +325,7 @@ async def test_an_adopted_machine_past_its_deadline_is_ended(harness):
     harness.clock.boot += 5000.0
     async with harness.running():
         assert (await harness.ended()).outcome.message == Message(100, DEADLINE_REASON)
-        await until(lambda: harness.engine.objects == {})
+        await eventually(lambda: harness.engine.objects == {})
 
 
 @pytest.mark.parametrize(
@@ -343,7 +344,7 @@ async def test_what_bears_no_label_of_ours_or_not_enough_of_them_is_never_touche
     harness.engine.objects[foreign.machine_id] = ToyObject(foreign, None)
     async with harness.running() as manager:
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 3)
+        await eventually(lambda: harness.engine.looks > looks + 3)
         assert manager.live() == []
     assert (harness.engine.running, harness.engine.stops) == ([foreign.machine_id], [])
 
@@ -363,7 +364,7 @@ async def test_machines_that_ended_under_the_newest_window_are_restored_with_the
             harness.engine.end(await harness.started(manager, uuid), message=message)
             await harness.ended(uuid)
         manager.start(replace(harness.request("uuid-3"), ticket=Ticket(6, "wn03.example.org", 0)))
-        await until(lambda: "MachineStarted" in harness.events_of("uuid-3"))
+        await eventually(lambda: "MachineStarted" in harness.events_of("uuid-3"))
         harness.engine.end(harness.engine.running[0], message="200 done")
         await harness.ended("uuid-3")
     harness.record.save_window(PROCESS.name, BackoffWindow(7, "wn02.example.org", 400.0, 60.0, 1))
@@ -423,7 +424,7 @@ async def _end_one_under(harness, window):
     wish = harness.request()
     async with harness.running() as manager:
         manager.start(replace(wish, ticket=Ticket(window.number, window.opener, 0)))
-        await until(lambda: bool(harness.engine.running))
+        await eventually(lambda: bool(harness.engine.running))
         harness.engine.end(next(iter(harness.engine.running)), message="300 no work")
         await harness.ended()
 

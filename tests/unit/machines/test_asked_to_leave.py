@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from tests.unit.machines.harness import until
+from tools.waiting import eventually
 from vacnet.agent.events import AskToLeave
 
 
@@ -17,7 +17,7 @@ def _told(harness, machine_id):
 async def _ask(harness, manager, machine_id):
     manager.ask_to_leave(AskToLeave("uuid-1", harness.clock.boot + 600.0, "waiting"))
     by = int(harness.clock.wall() + 600.0)
-    await until(lambda: _told(harness, machine_id) == {by})
+    await eventually(lambda: _told(harness, machine_id) == {by})
     return by
 
 
@@ -30,7 +30,7 @@ async def test_it_is_told_once_and_not_stopped_before_its_deadline(harness):
         manager.ask_to_leave(AskToLeave("no-such-machine", harness.clock.boot, "other"))
         harness.clock.boot += 1000.0
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 3)
+        await eventually(lambda: harness.engine.looks > looks + 3)
         assert [(one.state, one.deadline) for one in manager.live()] == [("running", deadline)]
         assert _told(harness, machine_id) == {by}
         assert [(one.leave_by, one.leave_for) for one in manager.live()] == [(by, "waiting")]
@@ -46,10 +46,10 @@ async def test_neither_a_restart_nor_a_drain_nor_its_end_puts_it_off(harness, re
     if record_is_lost:
         await harness.lose_record()
     async with harness.running() as manager:
-        await until(manager.live)
+        await eventually(manager.live)
         for host_seconds, expected in ((300.0, by - 300), (900.0, by), (300.0, by - 300), (math.inf, by)):
             manager.lower_deadline(harness.clock.boot + host_seconds)
-            await until(lambda expected=expected: _told(harness, machine_id) == {expected})
+            await eventually(lambda expected=expected: _told(harness, machine_id) == {expected})
 
 
 async def test_it_follows_a_wall_clock_that_is_set(harness):
@@ -57,4 +57,4 @@ async def test_it_follows_a_wall_clock_that_is_set(harness):
         machine_id = await harness.started(manager)
         by = await _ask(harness, manager, machine_id)
         harness.clock.wall_ahead += 7200.0
-        await until(lambda: _told(harness, machine_id) == {by + 7200})
+        await eventually(lambda: _told(harness, machine_id) == {by + 7200})

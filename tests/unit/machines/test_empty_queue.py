@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.machines.harness import PROCESS, until
+from tests.unit.machines.harness import PROCESS
+from tools.waiting import eventually
 from vacnet.config.model import Proof
 from vacnet.machines.rows import read_outcome
 from vacnet.outcomes import Kind
@@ -68,5 +69,5 @@ async def test_a_machine_with_work_or_with_time_left_goes_on(harness, has_file, 
         harness.clock.boot += seconds
         await manager.check()
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 3)
+        await eventually(lambda: harness.engine.looks > looks + 3)
     assert harness.engine.stops == []

@@ -1,8 +1,8 @@
 """An admin names another engine and restarts the factory: machines on the one of before are not lost."""
 
 from tests import wording
-from tests.unit.machines.harness import until
 from tests.unit.machines.toy_engine import ToyEngine, ToyRuntime
+from tools.waiting import eventually
 from vacnet.config.model import Model
 from vacnet.machines.reconcile import BOOT_SECONDS, ENGINE_GONE
 from vacnet.outcomes import Message
@@ -33,7 +33,7 @@ async def test_while_it_is_away_nothing_is_concluded_until_it_must_be_gone(harne
     harness.engine.away = "no such socket"
     async with harness.running(manager):
         looks = engine.looks
-        await until(lambda: engine.looks > looks + 2)
+        await eventually(lambda: engine.looks > looks + 2)
         assert [view.state for view in manager.live()] == ["running"]
         assert Model.PROCESS not in (await manager.find_remaining()).unreachable
         harness.clock.boot += BOOT_SECONDS

@@ -6,9 +6,10 @@ import subprocess
 import pytest
 from msgspec import structs
 
-from tests.unit.machines.harness import PROCESS, until
+from tests.unit.machines.harness import PROCESS
 from tests.unit.machines.samples import nest
 from tests.unit.record.record_samples import accounting_rows, finish, machine
+from tools.waiting import eventually
 from vacnet.machines import directory, expiry
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.expiry import DAY_SECONDS, Expiry
@@ -25,7 +26,7 @@ async def _ended(harness, days):
         harness.engine.end(machine_id, message="200 done")
         await harness.ended()
         home = harness.state / "machines" / machine_id
-        await until((home / "finished").exists)
+        await eventually((home / "finished").exists)
     return home
 
 
@@ -58,7 +59,7 @@ async def test_a_factory_removes_nothing_at_once_for_the_clock_may_be_wrong_afte
     monkeypatch.setattr(manager, "_expire", note)
     async with harness.running(manager):
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 2)
+        await eventually(lambda: harness.engine.looks > looks + 2)
     assert rounds == []
 
 
@@ -80,7 +81,7 @@ async def _ended_one_by_one(harness, count, **options):
             harness.engine.end(machine_id, message="200 done")
             await harness.ended(uuid)
             homes.append(harness.state / "machines" / machine_id)
-            await until((homes[-1] / "finished").exists)
+            await eventually((homes[-1] / "finished").exists)
             harness.clock.boot += HOUR + 1
     return homes
 
@@ -125,7 +126,7 @@ async def test_one_that_was_taken_for_ended_has_all_its_days_when_it_ends(harnes
     home = harness.state / "machines" / machine_id
     (home / "finished").touch()
     async with harness.running():
-        await until(lambda: not (home / "finished").exists())
+        await eventually(lambda: not (home / "finished").exists())
         harness.clock.boot += 5 * DAY_SECONDS
         harness.engine.end(machine_id, message="200 done")
         await harness.ended()
@@ -145,7 +146,7 @@ async def test_while_an_engine_is_silent_what_no_record_has_may_run(harness):
             await manager._expire()
             harness.clock.boot += 9 * DAY_SECONDS
         harness.engine.away = ""
-        await until(lambda: manager.live() != [])
+        await eventually(lambda: manager.live() != [])
     assert (harness.state / "machines" / machine_id / "spec.json").exists()
 
 
@@ -191,7 +192,7 @@ async def test_one_that_its_engine_could_not_forget_in_all_that_time_is_not_adop
     assert await harness.record.machine(home.name) is None
     harness.engine.forget_fails = ""
     async with harness.running():
-        await until(lambda: harness.engine.objects == {})
+        await eventually(lambda: harness.engine.objects == {})
     assert harness.restored == ()
     assert {count.what: count.count for count in await harness.record.counts()} == {"started": 1, "ended": 1}
     assert not any(note.name == "machine.adopted" for note in harness.notes)
@@ -269,6 +270,6 @@ async def test_a_machine_never_gets_the_directory_of_one_that_no_record_has(harn
             ids.append(await harness.started(manager, uuid))
             harness.engine.end(ids[-1], message="200 done")
             await harness.ended(uuid)
-            await until(lambda: harness.engine.objects == {})
+            await eventually(lambda: harness.engine.objects == {})
         await harness.lose_record()
     assert len(set(ids)) == 2

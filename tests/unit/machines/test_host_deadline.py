@@ -5,8 +5,9 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.machines.harness import PROCESS, until
+from tests.unit.machines.harness import PROCESS
 from tests.unit.record.record_samples import accounting_rows
+from tools.waiting import eventually
 from vacnet.config.model import Model
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.lifecycle import GRACE_SECONDS
@@ -30,9 +31,9 @@ async def test_what_was_brought_forward_is_given_back_to_record_and_machine(harn
         machine_id = await harness.started(manager)
         own = _due(manager)
         manager.lower_deadline(harness.clock.boot + 600.0)
-        await until(lambda: _file(harness, machine_id) != str(int(own)))
+        await eventually(lambda: _file(harness, machine_id) != str(int(own)))
         manager.lower_deadline(math.inf)
-        await until(lambda: _file(harness, machine_id) == str(int(own)))
+        await eventually(lambda: _file(harness, machine_id) == str(int(own)))
     row = await harness.record.machine(machine_id)
     assert row is not None
     assert row.deadline_wall == own
@@ -43,11 +44,11 @@ async def test_it_is_given_back_also_by_a_factory_that_was_started_since(harness
         machine_id = await harness.started(manager)
         own = _due(manager)
         manager.lower_deadline(harness.clock.boot + 600.0)
-        await until(lambda: _file(harness, machine_id) != str(int(own)))
+        await eventually(lambda: _file(harness, machine_id) != str(int(own)))
     async with harness.running() as manager:
         assert _due(manager) < own
         manager.lower_deadline(math.inf)
-        await until(lambda: _file(harness, machine_id) == str(int(own)))
+        await eventually(lambda: _file(harness, machine_id) == str(int(own)))
 
 
 @pytest.mark.parametrize(("second", "expected"), [(300.0, 300.0), (900.0, 900.0), (9000.0, LIFE)])
@@ -59,7 +60,7 @@ async def test_a_second_deadline_replaces_the_first_and_never_exceeds_the_machin
         await harness.started(manager)
         manager.lower_deadline(harness.clock.boot + 600.0)
         manager.lower_deadline(harness.clock.boot + second)  # before the first was heard
-        await until(lambda: steps.count("running-lowered.directory.deadline.after") == 2)
+        await eventually(lambda: steps.count("running-lowered.directory.deadline.after") == 2)
         assert _due(manager) == int(harness.clock.wall() + expected)
 
 
@@ -69,11 +70,11 @@ async def test_a_deadline_that_has_passed_is_not_put_off_by_being_told_again(har
         at = harness.clock.boot + 5.0
         manager.lower_deadline(at)
         due = int(harness.clock.wall() + GRACE_SECONDS)
-        await until(lambda: _due(manager) == due)
+        await eventually(lambda: _due(manager) == due)
         harness.clock.boot += GRACE_SECONDS - 1.0
         manager.lower_deadline(at)
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 2)
+        await eventually(lambda: harness.engine.looks > looks + 2)
         assert _due(manager) == due
 
 
@@ -86,7 +87,7 @@ async def test_one_that_is_found_late_is_held_to_it_too(harness):
     async with harness.running() as manager:
         manager.lower_deadline(harness.clock.boot + 600.0)
         harness.engine.away = ""
-        await until(lambda: _file(harness, machine_id) == str(int(harness.clock.wall() + 600.0)))
+        await eventually(lambda: _file(harness, machine_id) == str(int(harness.clock.wall() + 600.0)))
         assert _due(manager) == int(harness.clock.wall() + 600.0)
 
 
@@ -96,8 +97,8 @@ async def test_one_that_was_wished_for_before_it_is_held_to_it_too(harness):
         wish = harness.request()
         manager.lower_deadline(harness.clock.boot + 600.0)
         manager.start(wish)
-        await until(lambda: [view.state for view in manager.live()] == ["running"])
-        await until(lambda: _due(manager) == int(harness.clock.wall() + 600.0))
+        await eventually(lambda: [view.state for view in manager.live()] == ["running"])
+        await eventually(lambda: _due(manager) == int(harness.clock.wall() + 600.0))
 
 
 async def test_all_are_ended_neutral_with_the_reason(harness):
@@ -119,7 +120,7 @@ async def test_what_runs_later_is_ended_too_until_the_order_is_taken_back(harnes
         manager.end_all("")
         await harness.started(manager, "uuid-2")
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 3)
+        await eventually(lambda: harness.engine.looks > looks + 3)
         assert [view.state for view in manager.live()] == ["running"]
 
 
@@ -133,7 +134,7 @@ async def test_a_start_that_a_kill_cut_off_is_not_ended_before_its_engine_has_sp
         assert manager.start_unconfirmed("uuid-1")
         manager.end_all("new DIMMs")
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 3)
+        await eventually(lambda: harness.engine.looks > looks + 3)
         assert harness.ends("uuid-1") == []
         harness.engine.away = ""
         ended = await harness.ended()
@@ -173,7 +174,7 @@ async def test_a_machine_with_a_long_grace_period_is_stopped_earlier_and_gets_al
         assert (home / "machinefeatures" / "grace_secs").read_text() == "330"
         assert (home / "jobfeatures" / "grace_secs_job").read_text() == "330"
         manager.lower_deadline(harness.clock.boot + 1000.0)
-        await until(lambda: _due(manager) == int(harness.clock.wall() + 700.0))
+        await eventually(lambda: _due(manager) == int(harness.clock.wall() + 700.0))
         harness.clock.boot += 700.0
         await harness.ended()
     assert harness.engine.graces == [330]

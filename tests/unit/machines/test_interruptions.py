@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.machines.harness import until
 from tests.unit.machines.test_long_running_workers import ASK, STAYING
+from tools.waiting import eventually
 from vacnet.api.conditions import MEMORY_KILL_SECONDS, OUTDATED_SIGNAL_SECONDS, UNHANDLED_SIGNAL_SECONDS
 from vacnet.machines.driver import Reaction, StopSignal, Usage
 from vacnet.machines.steps import HANDLER_DUE
@@ -25,7 +25,7 @@ def _events(harness, name):
 async def _asked(harness, manager, request=ASK):
     machine_id = await harness.started(manager, request.uuid, STAYING)
     manager.ask_to_leave(request)
-    await until(lambda: machine_id in harness.engine.asked)
+    await eventually(lambda: machine_id in harness.engine.asked)
     return machine_id
 
 
@@ -40,7 +40,7 @@ async def _leave(harness, manager, reaction, seconds=100, uuid="uuid-1", **statu
 async def _lose_tasks(harness, manager, **usage):
     machine_id = await harness.started(manager, target=STAYING)
     harness.engine.objects[machine_id].usage = Usage(oom_kills=2, **usage)
-    await until(lambda: _problems(manager))
+    await eventually(lambda: _problems(manager))
     return machine_id
 
 
@@ -65,7 +65,7 @@ async def test_a_worker_that_ignores_its_signal_is_reported_once_while_it_runs(h
         found = harness.engine.objects[await _asked(harness, manager)]
         found.seen = replace(found.seen, stop_signal=StopSignal("SIGTERM", Reaction.IGNORED))
         harness.clock.boot += STAYING.fizzle_seconds
-        await until(lambda: _problems(manager))
+        await eventually(lambda: _problems(manager))
         await manager.check()
         assert len(_events(harness, "machine.no-handler")) == 1
         wording.check(f"{manager.live()[0].message}\n{_problems(manager)[0]}")
@@ -77,7 +77,7 @@ async def test_a_worker_has_fizzle_seconds_to_set_its_handler_until_it_is_stoppe
         due = harness.state / "machines" / await _asked(harness, manager) / HANDLER_DUE
         assert int(due.read_text()) == harness.clock.boot + STAYING.fizzle_seconds
         manager.stop("uuid-1", "by hand")
-        await until(lambda: harness.engine.stops)
+        await eventually(lambda: harness.engine.stops)
         assert not due.exists()
 
 

@@ -5,7 +5,8 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.machines.harness import PROCESS, until
+from tests.unit.machines.harness import PROCESS
+from tools.waiting import eventually
 from vacnet.agent.events import AskToLeave
 from vacnet.console.machines import machine_row
 from vacnet.outcomes import Ending, Policy, judge
@@ -18,7 +19,7 @@ async def _states_after(harness, manager, seconds):
     harness.clock.boot += seconds
     await manager.check()
     looks = harness.engine.looks
-    await until(lambda: harness.engine.looks > looks + 3)
+    await eventually(lambda: harness.engine.looks > looks + 3)
     return [one.state for one in manager.live()]
 
 
@@ -26,10 +27,10 @@ async def test_a_request_before_the_start_is_kept_also_by_the_next_factory(harne
     async with harness.running() as manager:
         manager.start(harness.request("uuid-1", STAYING))
         manager.ask_to_leave(ASK)
-        await until(lambda: harness.engine.asked)
+        await eventually(lambda: harness.engine.asked)
         assert machine_row(manager.live()[0], 0.0).cells["state"].spans[0].text == "leaving"
     async with harness.running() as manager:
-        await until(lambda: len(harness.engine.asked) == 2)
+        await eventually(lambda: len(harness.engine.asked) == 2)
         harness.engine.end(harness.engine.asked[0], exit_code=143)
         outcome = (await harness.ended()).outcome
     assert (outcome.kind, outcome.message.code, harness.engine.stops) == ("ok", 200, [])
@@ -41,9 +42,9 @@ async def test_an_engine_that_was_away_is_told_later(harness):
         await harness.started(manager, target=STAYING)
         harness.engine.away = "toy: connection refused"
         manager.ask_to_leave(ASK)
-        await until(lambda: any(note.name == "machine.step-failed" for note in harness.notes))
+        await eventually(lambda: any(note.name == "machine.step-failed" for note in harness.notes))
         harness.engine.away = ""
-        await until(lambda: harness.engine.asked)
+        await eventually(lambda: harness.engine.asked)
 
 
 async def test_other_machines_get_no_signal(harness):
@@ -57,9 +58,9 @@ async def test_a_machine_that_has_become_a_worker_gets_its_signal_also_from_the_
     async with harness.running() as manager:
         await harness.started(manager)
         manager.ask_to_leave(replace(ASK, by_signal=True))
-        await until(lambda: harness.engine.asked)
+        await eventually(lambda: harness.engine.asked)
     async with harness.running() as manager:
-        await until(lambda: len(harness.engine.asked) == 2)
+        await eventually(lambda: len(harness.engine.asked) == 2)
         assert manager.live()[0].leave_reason == ASK.reason
 
 

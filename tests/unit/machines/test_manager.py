@@ -9,8 +9,9 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.machines.harness import PROCESS, until
+from tests.unit.machines.harness import PROCESS
 from tests.unit.machines.toy_engine import ToyObject, ToyRuntime
+from tools.waiting import eventually
 from vacnet.agent.events import MachineNotMade
 from vacnet.config.model import Model, Target
 from vacnet.machines import directory, reconcile
@@ -28,7 +29,7 @@ async def test_a_machine_is_started_told_and_its_end_judged_once(harness):
         machine_id = await harness.started(manager)
         harness.engine.end(machine_id, message="300 no more work")
         ended = await harness.ended()
-        await until(lambda: harness.engine.objects == {})
+        await eventually(lambda: harness.engine.objects == {})
     assert harness.events_of("uuid-1") == ["MachineStarted", "MachineEnded"]
     assert (ended.outcome.kind, ended.outcome.blame) == (Kind.NOWORK, Blame.TARGET)
     row = await harness.record.machine(machine_id)
@@ -45,7 +46,7 @@ async def test_what_is_not_to_be_had_makes_no_machine_and_says_when_to_try_again
         for number, seconds in enumerate((10.0, 20.0, 40.0)):
             uuid = f"uuid-{number}"
             manager.start(harness.request(uuid))
-            await until(lambda uuid=uuid: harness.events_of(uuid) != [])
+            await eventually(lambda uuid=uuid: harness.events_of(uuid) != [])
             assert harness.events[-1] == MachineNotMade(uuid, harness.sources.away, seconds)
         assert manager.live() == []
     assert await harness.record.machines(unfinished=False) == []
@@ -57,7 +58,7 @@ async def test_a_machine_made_ends_the_row_of_failures(harness):
         for away, uuid in (("no", "uuid-1"), ("", "uuid-2"), ("no", "uuid-3")):
             harness.sources.away = away
             manager.start(harness.request(uuid))
-            await until(lambda uuid=uuid: harness.events_of(uuid) != [])
+            await eventually(lambda uuid=uuid: harness.events_of(uuid) != [])
     seconds = [event.retry_seconds for event in harness.events if isinstance(event, MachineNotMade)]
     assert seconds == [10.0, 10.0]
 
@@ -66,8 +67,8 @@ async def test_an_engine_that_is_away_at_the_start_leaves_no_trace_of_the_machin
     async with harness.running() as manager:
         harness.engine.away = "docker: connection refused"
         manager.start(harness.request())
-        await until(lambda: harness.events_of("uuid-1") == ["MachineNotMade"])
-        await until(lambda: manager.live() == [])
+        await eventually(lambda: harness.events_of("uuid-1") == ["MachineNotMade"])
+        await eventually(lambda: manager.live() == [])
     assert await harness.record.machines(unfinished=False) == []
     assert [path.name for path in (harness.state / "machines").iterdir()] == []
 
@@ -114,7 +115,7 @@ async def test_a_full_disk_is_no_fault_of_the_machine(harness, monkeypatch):
     monkeypatch.setattr(directory, "prepare", full)
     async with harness.running() as manager:
         manager.start(harness.request())
-        await until(lambda: harness.events_of("uuid-1") == ["MachineNotMade"])
+        await eventually(lambda: harness.events_of("uuid-1") == ["MachineNotMade"])
     assert isinstance(harness.events[0], MachineNotMade)
     wording.check(harness.events[0].reason)
 
@@ -122,7 +123,7 @@ async def test_a_full_disk_is_no_fault_of_the_machine(harness, monkeypatch):
 async def test_a_model_no_engine_makes_is_told_with_what_to_do(harness):
     async with harness.running() as manager:
         manager.start(harness.request(target=Target(name="cern", machine_model=Model.CERNVM4)))
-        await until(lambda: harness.events_of("uuid-1") == ["MachineNotMade"])
+        await eventually(lambda: harness.events_of("uuid-1") == ["MachineNotMade"])
     assert isinstance(harness.events[0], MachineNotMade)
     assert "cernvm4" in harness.events[0].reason
     wording.check(harness.events[0].reason)
@@ -134,7 +135,7 @@ async def test_an_end_that_is_seen_before_the_start_is_through_is_looked_at_agai
     async def start_slowly(runtime, spec):
         reference, looks = await start(runtime, spec), harness.engine.looks
         harness.engine.end(spec.id, message="200 done")
-        await until(lambda: harness.engine.looks > looks)
+        await eventually(lambda: harness.engine.looks > looks)
         return reference
 
     monkeypatch.setattr(ToyRuntime, "start", start_slowly)
@@ -148,7 +149,7 @@ async def test_a_stop_while_it_starts_waits_for_the_start_and_then_ends_it(harne
     harness.engine.gate = asyncio.Event()
     async with harness.running() as manager:
         manager.start(harness.request())
-        await until(lambda: [view.state for view in manager.live()] == ["starting"])
+        await eventually(lambda: [view.state for view in manager.live()] == ["starting"])
         manager.stop("uuid-1", "admin: kernel update")
         manager.stop("uuid-1", "a second reason")
         harness.engine.gate.set()
@@ -198,7 +199,7 @@ async def test_an_end_seen_many_times_is_told_once(harness):
         await harness.ended()
         looks = harness.engine.looks
         harness.engine.say(machine_id)
-        await until(lambda: harness.engine.looks > looks + 5)
+        await eventually(lambda: harness.engine.looks > looks + 5)
     assert len(harness.ends("uuid-1")) == 1
 
 
@@ -216,11 +217,11 @@ async def test_while_an_engine_is_away_nothing_is_concluded(harness):
         await harness.started(manager)
         harness.engine.away = "docker: connection refused"
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 5)
+        await eventually(lambda: harness.engine.looks > looks + 5)
         assert [view.state for view in manager.live()] == ["running"]
         assert [note.name for note in harness.notes if note.name.startswith("engine.")] == ["engine.away"]
         harness.engine.away = ""
-        await until(lambda: harness.notes[-1].name == "engine.back")
+        await eventually(lambda: harness.notes[-1].name == "engine.back")
     assert harness.events_of("uuid-1") == ["MachineStarted"]
 
 
@@ -228,10 +229,10 @@ async def test_an_engine_that_nobody_wants_is_not_missed_until_somebody_does(har
     harness.wanted, harness.engine.away = False, "docker: connection refused"
     async with harness.running():
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 5)
+        await eventually(lambda: harness.engine.looks > looks + 5)
         assert harness.notes == []
         harness.wanted = True
-        await until(lambda: [note.name for note in harness.notes] == ["engine.away"])
+        await eventually(lambda: [note.name for note in harness.notes] == ["engine.away"])
 
 
 async def test_a_stop_that_the_engine_could_not_hear_is_repeated_when_it_is_back(harness):
@@ -239,7 +240,7 @@ async def test_a_stop_that_the_engine_could_not_hear_is_repeated_when_it_is_back
         await harness.started(manager)
         harness.engine.away = "docker: connection refused"
         manager.stop("uuid-1", "drain")
-        await until(lambda: [view.state for view in manager.live()] == ["stopping"])
+        await eventually(lambda: [view.state for view in manager.live()] == ["stopping"])
         harness.engine.away = ""
         ended = await harness.ended()
     assert str(ended.outcome.message) == "100 drain"
@@ -260,8 +261,8 @@ async def test_a_lowered_deadline_is_told_to_the_machine_and_outlives_a_restart(
         manager.lower_deadline(harness.clock.boot + 600.0)
         told = harness.state / "machines" / machine_id
         due = str(int(harness.clock.wall() + 600.0))
-        await until(lambda: (told / "machinefeatures" / "shutdowntime").read_text() == due)
-        await until(lambda: (told / "jobfeatures" / "shutdowntime_job").read_text() == due)
+        await eventually(lambda: (told / "machinefeatures" / "shutdowntime").read_text() == due)
+        await eventually(lambda: (told / "jobfeatures" / "shutdowntime_job").read_text() == due)
     async with harness.running():
         harness.clock.boot += 601.0
         await harness.ended()
@@ -271,14 +272,14 @@ async def test_a_deadline_is_never_announced_sooner_than_the_grace_promised(harn
     async with harness.running() as manager:
         await harness.started(manager)
         manager.lower_deadline(harness.clock.boot - 5.0)
-        await until(lambda: manager.live()[0].deadline == int(harness.clock.wall() + GRACE_SECONDS))
+        await eventually(lambda: manager.live()[0].deadline == int(harness.clock.wall() + GRACE_SECONDS))
 
 
 async def test_a_job_started_file_proves_once(harness):
     async with harness.running() as manager:
         machine_id = await harness.started(manager)
         (harness.state / "machines" / machine_id / "joboutputs" / "job_started").touch()
-        await until(lambda: "MachineProved" in harness.events_of("uuid-1"))
+        await eventually(lambda: "MachineProved" in harness.events_of("uuid-1"))
         harness.engine.end(machine_id, message="200 done")
         await harness.ended()
     assert harness.events_of("uuid-1") == ["MachineStarted", "MachineProved", "MachineEnded"]
@@ -324,7 +325,7 @@ async def test_numbers_are_the_lowest_free_and_ids_are_never_given_twice(harness
             if number % 2:
                 harness.engine.end(machine_id)
                 # Not `live`: an ended machine keeps its number until it has been cleaned up.
-                await until(lambda number=number: len(list(manager._workers)) == (number + 1) // 2)
+                await eventually(lambda number=number: len(list(manager._workers)) == (number + 1) // 2)
     assert [machine_id.rsplit("_", 1)[1] for machine_id in ids] == ["00", "01", "01", "02"]
     assert len(set(ids)) == 4
 
@@ -334,7 +335,7 @@ async def test_a_number_whose_name_a_stranger_has_is_passed_over_for_a_while(har
     async with harness.running() as manager:
         for uuid in ("uuid-0", "uuid-1"):
             manager.start(harness.request(uuid))
-            await until(lambda uuid=uuid: harness.events_of(uuid) != [])
+            await eventually(lambda uuid=uuid: harness.events_of(uuid) != [])
         ids = [await harness.started(manager, "uuid-2")]
         harness.engine.strangers = frozenset()
         harness.clock.boot += AVOIDED_SECONDS
@@ -352,7 +353,7 @@ async def test_efficiency_and_memory_are_measured_and_kept(harness):
         for seconds in (10.0, 100.0):
             harness.clock.boot += seconds
             harness.engine.objects[machine_id].usage = Usage(seconds, 1 << 20)
-            await until(lambda seconds=seconds: manager.live()[0].cpu_seconds == seconds)
+            await eventually(lambda seconds=seconds: manager.live()[0].cpu_seconds == seconds)
         view = manager.live()[0]
         harness.engine.end(machine_id, message="200 done")
         await harness.ended()
@@ -368,7 +369,7 @@ async def test_a_machine_that_ended_while_no_factory_ran_has_what_was_kept_or_is
         ids = [await harness.started(manager, uuid) for uuid in ("uuid-1", "uuid-2")]
         harness.clock.boot += 100.0
         harness.engine.objects[ids[0]].usage = Usage(90.0, 1 << 20)
-        await until(lambda: manager.live()[0].cpu_seconds > 0.0)
+        await eventually(lambda: manager.live()[0].cpu_seconds > 0.0)
         await manager.keep_usage()
     for machine_id in ids:
         harness.engine.wall = harness.clock.wall()
@@ -400,7 +401,7 @@ async def test_an_outcome_waits_for_a_record_that_cannot_be_written(harness, mon
     monkeypatch.setattr(harness.record, "finish_machine", finish_machine)
     async with harness.running() as manager:
         harness.engine.end(await harness.started(manager), message="200 done")
-        await until(lambda: any(note.name == "machine.step-failed" for note in harness.notes))
+        await eventually(lambda: any(note.name == "machine.step-failed" for note in harness.notes))
         assert harness.ends("uuid-1") == []
         failing[0] = False
         ended = await harness.ended()
@@ -411,11 +412,11 @@ async def test_a_fault_that_lasts_is_complained_of_once(harness):
     async with harness.running() as manager:
         machine_id = await harness.started(manager)
         harness.engine.end(machine_id, message="200 done")
-        await until(lambda: manager.live() == [] and not harness.engine.objects)
+        await eventually(lambda: manager.live() == [] and not harness.engine.objects)
         harness.engine.forget_fails = "device or resource busy"
         harness.engine.objects[machine_id] = ToyObject(_leftover(machine_id), None)
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 5)
+        await eventually(lambda: harness.engine.looks > looks + 5)
     complaints = [note for note in harness.notes if note.name == "machine.step-failed"]
     assert [note.fields["error"] for note in complaints] == ["device or resource busy"]
 
@@ -431,17 +432,17 @@ async def test_an_object_that_cannot_be_read_is_told_of_every_ten_minutes(harnes
     harness.engine.objects["1_t_00"] = ToyObject(_leftover("1_t_00"), None)
     async with harness.running():
         looks = harness.engine.looks
-        await until(lambda: harness.engine.looks > looks + 5)
+        await eventually(lambda: harness.engine.looks > looks + 5)
         assert told() == ["ValueError: odd labels"]
         harness.clock.boot += 600
-        await until(lambda: len(told()) == 2)
+        await eventually(lambda: len(told()) == 2)
 
 
 async def test_a_console_log_without_end_is_bounded(harness):
     async with harness.running() as manager:
         log = harness.state / "machines" / await harness.started(manager) / "console.log"
         log.write_bytes(b"y" * (directory.LOG_BYTES_MAX + 1))
-        await until(lambda: not directory.is_log_too_long(log))
+        await eventually(lambda: not directory.is_log_too_long(log))
         assert b"[vacnet: " in log.read_bytes()
 
 
@@ -449,7 +450,7 @@ async def test_a_pattern_that_makes_no_host_name_is_refused_in_words(harness):
     harness.host = replace(harness.host, machine_name_pattern="{host}")
     async with harness.running() as manager:
         manager.start(harness.request())
-        await until(lambda: harness.events_of("uuid-1") == ["MachineNotMade"])
+        await eventually(lambda: harness.events_of("uuid-1") == ["MachineNotMade"])
     assert isinstance(harness.events[0], MachineNotMade)
     assert "machine_name_pattern '{host}'" in harness.events[0].reason
 

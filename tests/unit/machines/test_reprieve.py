@@ -6,7 +6,8 @@ import os
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.machines.harness import PROCESS, until
+from tests.unit.machines.harness import PROCESS
+from tools.waiting import eventually
 from vacnet.agent.events import AskToLeave
 from vacnet.config.model import Proof
 from vacnet.machines.rows import read_outcome
@@ -23,17 +24,17 @@ async def in_grace(harness, manager, reason):
     machine_id = await harness.started(manager, target=TARGET)
     harness.engine.grace_over = asyncio.Event()
     manager.stop("uuid-1", reason)
-    await until(lambda: harness.engine.stops)
+    await eventually(lambda: harness.engine.stops)
     return machine_id
 
 
 async def runs_again(manager):
-    await until(lambda: [one.state for one in manager.live()] == ["running"])
+    await eventually(lambda: [one.state for one in manager.live()] == ["running"])
 
 
 async def some_polls(harness):
     looks = harness.engine.looks
-    await until(lambda: harness.engine.looks > looks + 3)
+    await eventually(lambda: harness.engine.looks > looks + 3)
 
 
 @IDLE
@@ -94,7 +95,7 @@ async def test_a_stop_for_another_reason_ends_it(harness, early):
         if early:
             manager.stop("uuid-1", "repairs")
         harness.prove(machine_id)
-        await until(lambda: harness.engine.cancelled_stops)
+        await eventually(lambda: harness.engine.cancelled_stops)
         if not early:
             manager.stop("uuid-1", "repairs")
         harness.engine.grace_over.set()
@@ -107,7 +108,7 @@ async def test_it_gets_the_deadline_and_the_request_to_leave_that_came_meanwhile
         manager.lower_deadline(harness.clock.boot + 300)
         manager.ask_to_leave(AskToLeave("uuid-1", harness.clock.boot + 200, "other"))
         harness.prove(machine_id)
-        await until(lambda: manager.live()[0].leave_for == "other")
+        await eventually(lambda: manager.live()[0].leave_for == "other")
         assert manager.live()[0].deadline == harness.clock.wall() + 300
         harness.engine.grace_over.set()
         harness.clock.boot += 300
@@ -156,4 +157,4 @@ async def test_it_is_stopped_if_processes_stay_after_its_last_message(harness):
         (outputs / "shutdown_message").write_text("200 done")
         for name, ago in (("job_started", 100), ("shutdown_message", TARGET.grace_seconds + 1)):
             os.utime(outputs / name, (0, harness.clock.wall() - ago))
-        await until(lambda: len(harness.engine.stops) == 2)
+        await eventually(lambda: len(harness.engine.stops) == 2)

@@ -9,9 +9,9 @@ import os
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.machines.harness import until
 from tests.unit.machines.kills import Stage
 from tests.unit.record.record_samples import accounting_rows
+from tools.waiting import eventually
 from vacnet.gossip.rows import BackoffWindow
 from vacnet.machines.machine import NEVER_STARTED, REMOVED
 from vacnet.machines.rows import ended_machine_state
@@ -55,7 +55,7 @@ async def _restored(harness):
 
 async def _looks(harness, count=3):
     looks = harness.engine.looks
-    await until(lambda: harness.engine.looks > looks + count)
+    await eventually(lambda: harness.engine.looks > looks + count)
 
 
 def _reboot(harness, *, down_seconds=100.0):
@@ -115,7 +115,7 @@ async def test_what_no_engine_has_spoken_of_stays_unsure_also_with_another_deadl
     steps = []
     async with harness.running(harness.new_manager(on_step=steps.append)) as manager:
         manager.lower_deadline(harness.clock.boot + 600.0)
-        await until(lambda: "created-lowered.record.deadline.after" in steps)
+        await eventually(lambda: "created-lowered.record.deadline.after" in steps)
         await _looks(harness)
         manager.end_all("new DIMMs")
         await _looks(harness)
@@ -131,9 +131,9 @@ async def test_one_found_late_is_told_the_deadline_that_came_in_the_meantime(har
     harness.engine.away = AWAY
     async with harness.running() as manager:
         manager.lower_deadline(harness.clock.boot + 600.0)
-        await until(lambda: manager.live()[0].deadline < harness.clock.wall() + 700.0)
+        await eventually(lambda: manager.live()[0].deadline < harness.clock.wall() + 700.0)
         harness.engine.away = ""
-        await until(lambda: _told_deadline(harness, machine_id) == int(harness.clock.wall() + 600.0))
+        await eventually(lambda: _told_deadline(harness, machine_id) == int(harness.clock.wall() + 600.0))
 
 
 @pytest.mark.parametrize("step_seconds", [-HOUR, HOUR])
@@ -144,7 +144,7 @@ async def test_a_step_of_the_wall_clock_makes_no_start_later_than_now_or_sooner_
     harness.clock.boot += 100.0
     harness.clock.wall_ahead += step_seconds
     async with harness.running():
-        await until(lambda: "MachineStarted" in harness.events_of("uuid-1"))
+        await eventually(lambda: "MachineStarted" in harness.events_of("uuid-1"))
     row = await _row(harness, machine_id)
     assert row.started_boot is not None
     assert 500.0 <= row.started_boot <= 600.0
@@ -159,14 +159,14 @@ async def test_a_deadline_that_a_kill_kept_from_its_files_is_told_by_the_next_fa
     async def start_and_lower(stage):
         await stage.start()
         stage.manager.lower_deadline(harness.clock.boot + 600.0)
-        await until(lambda: False)
+        await eventually(lambda: False)
 
     await stage.perform(start_and_lower, settle=False)
     (row,) = await harness.record.machines(unfinished=True)
     assert (row.deadline_boot, _told_deadline(harness, row.id)) == (1100.0, 1_004_100)
     async with harness.running() as manager:
         manager.lower_deadline(harness.clock.boot + 600.0)
-        await until(lambda: _told_deadline(harness, row.id) == int(row.deadline_wall))
+        await eventually(lambda: _told_deadline(harness, row.id) == int(row.deadline_wall))
 
 
 async def test_a_deadline_that_a_full_disk_kept_from_its_files_is_told_when_there_is_room(harness):
@@ -176,11 +176,11 @@ async def test_a_deadline_that_a_full_disk_kept_from_its_files_is_told_when_ther
         aside = features.rename(features.with_name("aside"))
         features.touch()  # a directory that cannot be written, also by root
         manager.lower_deadline(harness.clock.boot + 600.0)
-        await until(lambda: any(note.name == "machine.step-failed" for note in harness.notes))
+        await eventually(lambda: any(note.name == "machine.step-failed" for note in harness.notes))
         features.unlink()
         aside.rename(features)
         harness.clock.boot += 40.0
-        await until(lambda: _told_deadline(harness, machine_id) == int(manager.live()[0].deadline))
+        await eventually(lambda: _told_deadline(harness, machine_id) == int(manager.live()[0].deadline))
     assert (await _row(harness, machine_id)).deadline_wall == int(harness.clock.wall() - 40.0 + 600.0)
 
 
@@ -190,7 +190,7 @@ async def test_a_machine_is_told_its_deadline_anew_when_the_wall_clock_was_set(h
         machine_id = await harness.started(manager)
         told = _told_deadline(harness, machine_id)
         harness.clock.wall_ahead += step_seconds
-        await until(lambda: _told_deadline(harness, machine_id) == told + step_seconds)
+        await eventually(lambda: _told_deadline(harness, machine_id) == told + step_seconds)
     row = await _row(harness, machine_id)
     assert (row.deadline_boot, row.deadline_wall) == (4100.0, told + step_seconds)
 
@@ -316,7 +316,7 @@ async def test_after_a_lost_record_and_a_clock_that_was_set_forward_a_running_ma
     await harness.lose_record()
     harness.clock.wall_ahead += 10 * HOUR
     async with harness.running() as manager:
-        await until(lambda: [view.state for view in manager.live()] == ["running"])
+        await eventually(lambda: [view.state for view in manager.live()] == ["running"])
         harness.engine.end(machine_id, message="200 done")
         ended = await harness.ended()
     assert str(ended.outcome.message) == "200 done"
@@ -328,7 +328,7 @@ async def test_what_no_record_has_and_never_ran_is_dropped_and_told_to_nobody(ha
     left.seen = replace(left.seen, running=False, began=False, started_wall=None, lost=NEVER_STARTED)
     await harness.lose_record()
     async with harness.running():
-        await until(lambda: harness.engine.objects == {})
+        await eventually(lambda: harness.engine.objects == {})
     assert harness.events == []
     assert await harness.record.counts() == []
 
@@ -351,7 +351,7 @@ async def test_what_stands_in_place_of_a_machines_files_keeps_no_factory_from_st
     if lost:
         await harness.lose_record()
     async with harness.running() as manager:
-        await until(lambda: [view.id for view in manager.live()] == [machine_id])
+        await eventually(lambda: [view.id for view in manager.live()] == [machine_id])
 
 
 async def test_an_engine_of_which_something_could_not_be_dealt_with_is_no_reason_to_remove_anything(

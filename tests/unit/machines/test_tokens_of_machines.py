@@ -7,10 +7,11 @@ import pytest
 from msgspec import structs
 from msgspec.structs import replace
 
-from tests.unit.machines.harness import PROCESS, until
+from tests.unit.machines.harness import PROCESS
 from tests.unit.machines.metadata_samples import HOST, resident
 from tests.unit.machines.samples import killed_before_renaming
 from tests.unit.machines.toy_engine import ToyRuntime
+from tools.waiting import eventually
 from vacnet.config.model import Model
 from vacnet.machines import directory
 from vacnet.machines.directory import prepare, remove_credentials, write_token
@@ -39,10 +40,10 @@ async def test_it_is_replaced_also_after_a_restart_and_stays_where_there_is_no_n
         token = harness.state / "machines" / machine_id / "credentials" / "token"
         assert (token.read_bytes(), token.stat().st_mode & 0o777) == (b"first", 0o600)
         _gives(harness, b"second")
-        await until(lambda: token.read_bytes() == b"second")
+        await eventually(lambda: token.read_bytes() == b"second")
     _gives(harness, b"third")
     async with harness.running() as manager:
-        await until(lambda: token.read_bytes() == b"third")
+        await eventually(lambda: token.read_bytes() == b"third")
         _gives(harness, b"", "the command hangs")
         await manager.refresh_tokens()
         assert token.read_bytes() == b"third"
@@ -57,7 +58,7 @@ async def test_it_does_not_outlive_its_machine(harness):
         manager.stop("uuid-1", "enough")
         await harness.ended()
         token = harness.state / "machines" / machine_id / "credentials" / "token"
-        await until(lambda: not token.exists())
+        await eventually(lambda: not token.exists())
         assert token.parent.parent.is_dir()
 
 
@@ -77,7 +78,7 @@ async def test_a_new_token_that_arrives_after_the_end_is_not_written(harness):
         refresh = asyncio.create_task(manager.refresh_tokens())
         await asked.wait()
         manager.stop("uuid-1", "enough")
-        await until(lambda: machine_id not in manager._unfinished_ids())
+        await eventually(lambda: machine_id not in manager._unfinished_ids())
         ended.set()
         await refresh
     assert not token.exists()
@@ -114,7 +115,7 @@ async def test_its_removal_waits_for_a_write_in_progress(harness, monkeypatch):
         (worker,) = manager._workers
         monkeypatch.setattr(directory, "write_token", write_slowly)
         refresh = asyncio.create_task(manager.refresh_tokens())
-        await until(writing.is_set)
+        await eventually(writing.is_set)
         removal = asyncio.create_task(worker.steps.credentials_remove())
         await asyncio.wait([removal], timeout=0.2)  # time for a removal that wrongly does not wait
         may_finish.set()
@@ -137,10 +138,10 @@ async def test_the_next_factory_does_not_write_it_for_an_ended_machine_on_the_en
         token = harness.state / "machines" / machine_id / "credentials" / "token"
         manager.stop("uuid-1", "enough")
         await harness.ended()
-        await until(lambda: not token.exists())
+        await eventually(lambda: not token.exists())
     monkeypatch.setattr(Steps, "engine_forget", refresh_and_forget)
     async with harness.running():
-        await until(lambda: had_token)
+        await eventually(lambda: had_token)
     assert not any(had_token)
 
 
@@ -168,7 +169,7 @@ async def test_it_is_removed_before_the_engine_forgets_the_machine(harness):
     async with harness.running(harness.new_manager(drivers=[Watching(harness.engine)])) as manager:
         await harness.started(manager, target=WITH_TOKEN)
         manager.stop("uuid-1", "enough")
-        await until(lambda: had_token)
+        await eventually(lambda: had_token)
     assert not any(had_token)
 
 
@@ -180,7 +181,7 @@ async def test_a_token_that_cannot_be_removed_does_not_keep_the_machine_on_its_e
         token.unlink()
         token.mkdir()
         manager.stop("uuid-1", "enough")
-        await until(lambda: machine_id not in harness.engine.objects)
+        await eventually(lambda: machine_id not in harness.engine.objects)
     assert token.exists()
 
 
@@ -198,7 +199,7 @@ async def test_without_a_token_there_is_no_machine(harness):
     _gives(harness, b"", "the token expired")
     async with harness.running() as manager:
         manager.start(harness.request(target=WITH_TOKEN))
-        await until(lambda: "MachineNotMade" in harness.events_of("uuid-1"))
+        await eventually(lambda: "MachineNotMade" in harness.events_of("uuid-1"))
     assert list((harness.state / "machines").glob("*")) == []
 
 

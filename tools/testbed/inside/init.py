@@ -22,8 +22,9 @@ import msgspec
 from docker import APIClient
 
 from tools.engine import CGROUPS, TINY_IMAGE, USUAL_DOCKER, import_tiny_image, probe_docker
-from tools.space.space import CHECKOUT, COMMAND, until
+from tools.space.space import CHECKOUT, COMMAND
 from tools.testbed.network import CARD
+from tools.waiting import until
 
 FILE = "node.json"
 CARD_SECONDS = 30.0

@@ -12,6 +12,7 @@ from textual.pilot import Pilot
 
 from tests.support.scenes import NOW
 from tests.unit.console.dashboard.sources import FakeSource
+from tools.waiting import eventually
 from vacnet.cli.output import parse_time
 from vacnet.console.dashboard.app import Dashboard
 from vacnet.console.dashboard.screen import DashboardOptions
@@ -90,10 +91,7 @@ class OpenDashboard:
                 await self.pilot.pause(0.0)
 
     async def until(self, condition):
-        """Wait until a condition holds; the test fails when it never does."""
-        async with asyncio.timeout(DEADLINE_SECONDS):
-            while not condition():  # noqa: ASYNC110 (the condition is no event of this loop)
-                await asyncio.sleep(0.001)
+        await eventually(condition, seconds=DEADLINE_SECONDS)
 
 
 def options(**changes):

@@ -1,6 +1,7 @@
 """Polling: one request of each kind at a time, and a failed one keeps the old data."""
 
 import asyncio
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from tests.support.answer_builders import make_factory, make_machine
 from tests.support.past import event
 from tests.support.scenes import NOW
 from tests.unit.console.dashboard.sources import GONE, HERE, FakeSource
+from tools.waiting import eventually
 from vacnet.api.answers import DecisionState, Machines, SpaceMachines
 from vacnet.api.rules import Decision, Reason
 from vacnet.console.dashboard.data import (
@@ -35,10 +37,7 @@ def questions(one):
     return {"space": one.space, "peers": one.delay, "events": one.events, "machines": one.machines}
 
 
-async def until(condition):
-    async with asyncio.timeout(DEADLINE_SECONDS):
-        while not condition():  # noqa: ASYNC110 (the condition is no event of this loop)
-            await asyncio.sleep(0.001)
+until = partial(eventually, seconds=DEADLINE_SECONDS)
 
 
 @pytest.mark.parametrize("question", ["space", "peers", "events", "machines"])

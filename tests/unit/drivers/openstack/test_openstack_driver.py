@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from tests import wording
 from tests.support.toy_cloud import LOST
 from tests.unit.drivers.openstack.samples import VM, list_until, machine, refusal
-from tests.unit.machines.harness import until
+from tools.waiting import eventually
 from vacnet.config.model import Model, Network, Target
 from vacnet.config.sections import GIB
 from vacnet.drivers.openstack.cloud import without_secrets
@@ -163,7 +163,7 @@ async def test_a_start_waits_a_while_for_the_quota_of_a_server_that_is_being_del
     old = await driver.start(spec := machine(driver, 0))
     await driver.stop(spec.id, 0)
     start, lists = asyncio.create_task(driver.start(machine(driver, 1))), cloud.count("GET /compute/servers")
-    await until(lambda: cloud.count("GET /compute/servers") > lists + 3 or start.done())
+    await eventually(lambda: cloud.count("GET /compute/servers") > lists + 3 or start.done())
     driver.deletion_seconds = 0.0
     assert (await refusal(driver, machine(driver, 2))).code == "openstack.quota"
     cloud.vanish(old)

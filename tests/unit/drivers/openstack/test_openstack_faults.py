@@ -17,8 +17,9 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.support.toy_cloud import DROPPED, LOST, toy_cloud
-from tests.unit.machines.harness import Harness, ToyClock, open_record, until
+from tests.unit.machines.harness import Harness, ToyClock, open_record
 from tools.space.space import free_ports
+from tools.waiting import eventually
 from vacnet.agent.events import MachineEnded, MachineNotMade
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import MetadataSettings, OpenStackSettings
@@ -71,7 +72,7 @@ class Site:
     async def start(self, lives=24 * HOUR):
         """Return the uuid of a new machine once it runs."""
         uuid = self.order(lives)
-        await until(lambda: self.harness.events_of(uuid))
+        await eventually(lambda: self.harness.events_of(uuid))
         assert self.harness.events_of(uuid) == ["MachineStarted"], self.reports()
         return uuid
 
@@ -95,7 +96,7 @@ class Site:
     async def lists(self, count=5):
         """Wait until the factory has tried to list the servers some more times."""
         wanted = self.cloud.count(LIST) + count
-        await until(lambda: self.cloud.count(LIST) >= wanted)
+        await eventually(lambda: self.cloud.count(LIST) >= wanted)
 
     def running(self):
         return {view.uuid for view in self.manager.live() if view.state == "running"}
@@ -105,11 +106,11 @@ class Site:
 
     async def settle(self, *, kept=()):
         """Wait until all is over, and return how each machine ended, in the order of their starts."""
-        await until(lambda: len(self.reports()) >= len(self.ordered))
-        await until(
+        await eventually(lambda: len(self.reports()) >= len(self.ordered))
+        await eventually(
             lambda: set(self.cloud.servers) == set(kept) and not self.cloud.ports | self.cloud.volumes
         )
-        await until(lambda: not self.manager.live())
+        await eventually(lambda: not self.manager.live())
         await self.lists(3)
         assert Counter(event.uuid for event in self.reports()) == Counter(self.ordered)
         rows = await self.harness.record.machines(unfinished=False)
@@ -207,12 +208,12 @@ async def test_a_slow_build_is_waited_for_across_a_restart(site):
     site.cloud.new_status = "BUILD"
     async with site.factory():
         uuid = site.order()
-        await until(lambda: site.cloud.ports)
+        await eventually(lambda: site.cloud.ports)
     async with site.factory():
         await site.lists()
         assert site.running() == set()
         site.cloud.set_status(site.server(uuid)["id"], "ACTIVE")
-        await until(site.running)
+        await eventually(site.running)
         await site.finish(uuid)
         await site.succeeded()
     assert len(site.cloud.created) == 1
@@ -222,7 +223,7 @@ async def test_a_server_that_stays_in_build_after_a_restart_is_deleted(site):
     site.cloud.new_status = "BUILD"
     async with site.factory():
         site.order()
-        await until(lambda: site.cloud.ports)
+        await eventually(lambda: site.cloud.ports)
     async with site.factory(build_seconds=1):
         (end,) = await site.settle()
     assert (end.outcome.kind, end.outcome.blame) == (Kind.NEUTRAL, Blame.NOBODY)
@@ -232,7 +233,7 @@ async def test_ending_all_machines_deletes_a_server_in_build(site):
     site.cloud.new_status = "BUILD"
     async with site.factory():
         site.order()
-        await until(lambda: site.cloud.ports)
+        await eventually(lambda: site.cloud.ports)
         site.manager.end_all("removed")
         await site.not_made()
 
@@ -241,7 +242,7 @@ async def test_ending_all_machines_deletes_a_server_in_build_after_a_restart(sit
     site.cloud.new_status = "BUILD"
     async with site.factory():
         site.order()
-        await until(lambda: site.cloud.ports)
+        await eventually(lambda: site.cloud.ports)
     async with site.factory():
         site.manager.end_all("removed")
         (end,) = await site.settle()
@@ -382,7 +383,7 @@ async def test_new_credentials_are_read_without_a_restart(site):
         uuid = await site.start()
         old, site.cloud.secret = site.cloud.secret, "renewed"
         site.cloud.tokens.clear()
-        await until(lambda: any(note.name == "engine.away" for note in site.harness.notes))
+        await eventually(lambda: any(note.name == "engine.away" for note in site.harness.notes))
         await site.finish(uuid)
         assert site.running() == {uuid}
         path = site.harness.state / "clouds.yaml"
@@ -427,10 +428,10 @@ async def test_an_api_that_is_away_for_hours_and_a_restart_meanwhile(site, statu
             await site.finish(done)
             site.harness.clock.boot += 5 * HOUR
             asked = len(site.cloud.asked)
-            await until(lambda: len(site.cloud.asked) > asked + 10)
+            await eventually(lambda: len(site.cloud.asked) > asked + 10)
             assert (site.reports(), site.running()) == ([], {done, working, overdue})
     async with site.factory():
-        await until(lambda: len(site.reports()) == 2)
+        await eventually(lambda: len(site.reports()) == 2)
         assert site.running() == {working}
         await site.finish(working)
         ends = await site.settle()
@@ -465,7 +466,7 @@ async def test_a_drain_is_not_over_until_the_server_is_gone(site):
     site.cloud.deletes = False
     async with site.factory():
         await site.finish(uuid := await site.start())
-        await until(site.reports)
+        await eventually(site.reports)
         await site.lists()
         assert len((await site.manager.find_remaining()).ids) == 1
         site.cloud.vanish(site.server(uuid)["id"])
@@ -477,7 +478,7 @@ async def test_a_deletion_that_hangs_is_repeated_after_a_restart(site):
     site.cloud.deletes = False
     async with site.factory():
         await site.finish(await site.start())
-        await until(lambda: site.cloud.count(DELETE) and site.reports())
+        await eventually(lambda: site.cloud.count(DELETE) and site.reports())
     site.cloud.deletes = True
     async with site.factory():
         await site.succeeded()

@@ -7,7 +7,7 @@ from structlog.testing import capture_logs
 
 from tests import wording
 from tests.unit.drivers.openstack.samples import finish, list_until, machine, refusal
-from tests.unit.machines.harness import until
+from tools.waiting import eventually
 from vacnet.drivers.openstack import sweep
 
 pytestmark = pytest.mark.medium
@@ -26,7 +26,7 @@ async def delete_once_it_is_copied(cloud, driver, volume):
 async def test_the_volume_that_nova_has_given_up_is_deleted_and_counts_as_left_until_then(cloud, make):
     cloud.copies_slowly, driver = True, make(volume_gb=10)
     start = asyncio.create_task(refusal(driver, machine(driver)))
-    await until(lambda: cloud.volumes)
+    await eventually(lambda: cloud.volumes)
     (server,) = cloud.servers
     volume = cloud.give_up_volume(server)
     wording.check(await start, hide=[server, volume["id"]])
@@ -64,7 +64,7 @@ async def test_a_volume_counts_as_left_while_cinder_is_deleting_it(cloud, make):
     (volume,) = cloud.volumes.values()
     volume |= {"status": "deleting", "server": ""}
     ending = asyncio.create_task(finish(driver, spec))
-    await until(lambda: cloud.count("GET /volume") > 2)
+    await eventually(lambda: cloud.count("GET /volume") > 2)
     assert (ending.done(), cloud.count(DELETE)) == (False, 0)
     cloud.volumes.clear()
     await ending
