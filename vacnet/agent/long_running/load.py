@@ -120,7 +120,7 @@ class Need(msgspec.Struct):
             self.taken_at = answer.at
         if not last.waiting:
             self._empty_at = answer.at
-        if taken or not last.waiting or (reading.is_creating and answer.at < self.moved_at + RETRY_SECONDS):
+        if taken or (reading.is_creating and answer.at < self.moved_at + RETRY_SECONDS):
             self._tried_at = answer.at
         if answer.waiting < (self.set_aside or last.waiting):
             self.set_aside = self.failed_tries = 0
