@@ -62,6 +62,10 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """Useless machines in % of the jobs; see `yardstick.in_vain`."""
     apart: float | None = None
     """Only where shares have a memory, in place of `shares`; see `MonthJudge`."""
+    jobless: float | None = None
+    """The % of their time that the slots of long-running workers had no job; None without such workers."""
+    longest: float | None = None
+    """The longest wait of a job for such workers, in seconds."""
 
 
 class Needs(msgspec.Struct, frozen=True):
@@ -144,6 +148,7 @@ class Judge:
         self.kept: list[float] = []
         self.full_at: float | None = None
         self.shares = Shares(self)
+        self.long_running = LongRunningWorkers(self)
 
     def see(self, factory, what, now):
         """Follow what each host has."""
@@ -189,6 +194,8 @@ class Judge:
             central=worst and worst.central,
             late=worst and worst.late,
             vain=yardstick.in_vain(self.site, self.log, self.workloads),
+            jobless=self.long_running.jobless(),
+            longest=self.long_running.longest_wait(),
         )
 
     def look(self):
@@ -213,6 +220,7 @@ class Judge:
             self.idle.append(idle)
             self.kept.append(kept)
         self.shares.look(left, now)
+        self.long_running.look()
 
     def idle_now(self, left):
         """Return the processors that so many machines of each target could use, and those kept of them."""
@@ -276,6 +284,34 @@ class Judge:
     def _first(self):
         """Return the time of the first look."""
         return self.site.seconds / LOOKS
+
+
+class LongRunningWorkers:
+    """What the targets with `idle_seconds` cost. Their workers never end as useless, however many start."""
+
+    def __init__(self, judge):
+        self.judge = judge
+        self.workloads = {
+            name: judge.workloads[name]
+            for name, target in judge.targets.items()
+            if getattr(target, "idle_seconds", 0)  # an older commit lacks the option
+        }
+        self.slots = self.jobs = 0
+        """Sums over all looks."""
+
+    def look(self):
+        for _, name, processors in self.judge.running.values():
+            if name in self.workloads:
+                self.slots += self.workloads[name].payload.slots(processors)
+        self.jobs += sum(workload.running for workload in self.workloads.values())
+
+    def jobless(self):
+        return 100 * (1 - self.jobs / self.slots) if self.slots else None
+
+    def longest_wait(self):
+        queues = [workload.queue for workload in self.workloads.values()]
+        waits = [seconds for queue in queues for seconds, _ in queue.waits(self.judge.clock.now)]
+        return max(waits, default=None)
 
 
 class Shares:

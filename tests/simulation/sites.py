@@ -10,6 +10,7 @@ from random import Random
 import msgspec
 import tomlkit
 
+from tests.simulation.judge import Verdict
 from vacnet.config.toml import SourceFile
 from vacnet.simulate.scenario import read_site
 from vacnet.simulate.site import Payload
@@ -67,9 +68,10 @@ def _tables():
 
 
 def judged_site(name, table, general):
-    """Return a site of a table; its own goals replace the general ones."""
+    """Return a site of a table; its own goals replace the general ones, or add to them."""
     own = msgspec.convert(table.pop("goals", {}), dict[str, Goal])
-    if wrong := [figure for figure, goal in own.items() if figure not in general or not goal.because]:
+    figures = Verdict.__struct_fields__
+    if wrong := [figure for figure, goal in own.items() if figure not in figures or not goal.because]:
         raise ValueError(f"{name}: unknown goal, or one without a reason: {', '.join(wrong)}")
     return JudgedSite(name, tomlkit.dumps(table), general | own)
 

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+from statistics import mean
+
 import msgspec
 import pytest
 
@@ -30,6 +32,11 @@ COUNTED = (
     "jobs-while-hosts-fail",
     "jobs-while-the-network-is-split",
 )
+LONG_RUNNING = (
+    "steady-load-without-a-running-count",
+    "a-burst-of-short-jobs-on-a-large-host",
+    "a-burst-while-the-first-worker-boots",
+)
 
 
 @pytest.mark.parametrize("name", QUICK)
@@ -44,6 +51,14 @@ def test_no_processor_is_idle_while_there_is_work(name):
 def test_counted_jobs_wait_no_longer_than_under_a_central_scheduler(name, seed):
     verdict = Judge(SITES[name].site(), seed).run()
     assert SITES[name].missed(verdict) == [], msgspec.json.encode(verdict)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", LONG_RUNNING)
+def test_long_running_workers_follow_their_load(name):
+    verdicts = [Judge(SITES[name].site(), seed).run() for seed in range(3)]
+    for figure, goal in SITES[name].goals.items():
+        assert mean(getattr(verdict, figure) or 0 for verdict in verdicts) <= goal.most, figure
 
 
 def test_every_site_can_be_simulated():
@@ -97,6 +112,14 @@ def test_useless_machines_count_as_a_part_of_the_jobs_only_where_the_count_is_tr
     eight = _counted({}, {"jobs": [[0.05, 8]], "jobs_per_processor": 8})
     assert eight.vain == 100 * eight.useless / 8 > 0
     assert _counted({}, {"jobs": [[0.05, 8]], "stuck_jobs": 1}).vain is None
+
+
+def test_the_free_slots_of_a_long_running_worker_are_jobless():
+    job = {"target_share": 1, "work_command": "/bin/count", "idle_seconds": 120, "jobs_per_processor": 4}
+    payload = {"jobs": [[0, 1]], "work_seconds": 900}
+    verdict = _verdict(hours=0.05, targets={"job": job}, payloads={"job": payload})
+    assert verdict.jobless == pytest.approx(75, abs=2)
+    assert verdict.longest == pytest.approx(verdict.wait, abs=0.1)
 
 
 @pytest.mark.parametrize(

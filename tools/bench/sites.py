@@ -27,11 +27,11 @@ from tools.bench.figure import Figure
 CHECKOUT = Path(__file__).resolve().parents[2]
 """Not imported from `tools.space`, which needs modules that older commits lack."""
 Verdicts = Mapping[str, Verdict]
-MEMORY = "vacnet/agent/share_memory.py"
-"""A commit without this file is not judged on sites whose shares have a memory."""
+NEWER_OPTIONS = ("share_half_life_days", "idle_seconds")
+"""A commit that lacks one of these is not judged on the sites that set it."""
 COLUMNS = (
     *("idle", "kept", "full", "shares", "apart", "probes", "wasted"),
-    *("unused", "wait", "central", "vain", "useless", "machines"),
+    *("unused", "wait", "central", "longest", "jobless", "vain", "useless", "machines"),
 )
 """Figures of a verdict."""
 WIDTH = 9
@@ -107,13 +107,18 @@ def judge_commit(commit: str, names: Sequence[str], seed: int) -> Verdicts:
         archive = ("git", "-C", str(CHECKOUT), "archive", commit, "vacnet")
         packed = subprocess.run(archive, check=True, stdout=subprocess.PIPE).stdout
         subprocess.run(("tar", "--extract", "--directory", directory), input=packed, check=True)
-        names = [site.name for site in chosen(names, seed) if not site.has_memory or (tree / MEMORY).exists()]
+        names = [site.name for site in chosen(names, seed) if _can_simulate(tree, site)]
         if not names:
             return {}
         command = (sys.executable, "-m", __spec__.name, *names, "--seed", str(seed), "--json", str(file))
         environment = {**os.environ, "PYTHONPATH": str(CHECKOUT)}  # after the directory that it runs in
         subprocess.run(command, cwd=tree, env=environment, stdout=subprocess.DEVNULL, check=True)
         return msgspec.json.decode(file.read_bytes(), type=dict[str, Verdict])
+
+
+def _can_simulate(tree: Path, site: JudgedSite) -> bool:
+    options = (tree / "vacnet/config/model.py").read_text(encoding="utf-8")
+    return all(option in options for option in NEWER_OPTIONS if option in site.scenario)
 
 
 def compare(commit: str, names: Sequence[str], seed: int) -> None:
