@@ -102,6 +102,147 @@ def test_without_an_answer_one_worker_is_enough_and_none_leaves(current, start):
     assert not planned.retires_old
 
 
+def test_one_job_more_than_the_slots_starts_a_whole_worker():
+    assert plan(Census(current=Size(1, 4)), Wanted(5, 5), Limits(slots_each=4), Replacement()).start == 1
+
+
+def test_workers_that_were_busy_lately_stay_but_no_more_start():
+    planned = plan(Census(current=Size(5, 5)), Wanted(least=2, most=8), Limits(), Replacement())
+    assert planned.start == 0
+    assert leavers(planned) == {}
+
+
+@pytest.mark.parametrize("limits", [Limits(workers=9), Limits(processors=18)])
+def test_below_a_cap_only_the_needed_workers_start(limits):
+    assert plan_for(2, limits=limits).start == 2
+
+
+@pytest.mark.parametrize("current", [3, 5])
+def test_no_worker_starts_once_the_cap_is_reached(current):
+    assert plan_for(9, current=current, limits=Limits(workers=3)).start == 0
+
+
+def test_idle_workers_leave():
+    assert leavers(plan_for(2, current=5)) == {CURRENT: 3}
+
+
+def test_idle_workers_stay_while_no_new_one_can_start():
+    assert leavers(plan_for(2, current=5, limits=Limits(can_start=False))) == {}
+
+
+@pytest.mark.parametrize(
+    ("outdated", "can_start", "retires"), [(0, True, True), (0, False, False), (1, True, False)]
+)
+def test_workers_leave_for_their_age_only_outside_a_rollout_and_if_new_ones_can_start(
+    outdated, can_start, retires
+):
+    planned = plan_for(5, current=4, outdated=outdated, limits=Limits(can_start=can_start))
+    assert planned.retires_old == retires
+
+
+@pytest.mark.parametrize(("current", "passed"), [(1, 0), (0, 1)])
+def test_idle_outdated_workers_leave_once_a_new_one_runs_or_has_passed(current, passed):
+    planned = plan_for(1, outdated=5 - current, current=current, passed=passed, has_lasted=bool(passed))
+    assert leavers(planned) == {OUTDATED: 4}
+
+
+def test_idle_outdated_workers_get_no_replacement_once_the_new_version_works():
+    assert plan_for(2, outdated=9, passed=1).start == 0
+
+
+@pytest.mark.parametrize(("passed", "vacate"), [(0, 1), (1, 2)])
+def test_the_last_idle_worker_vacates_only_once_a_new_one_has_passed(passed, vacate):
+    assert plan_for(0, outdated=2, passed=passed, has_lasted=bool(passed)).vacate.workers == vacate
+
+
+@pytest.mark.parametrize(
+    ("outdated", "at_start", "leave"),
+    [(12, 12, {OUTDATED: 3}), (10, 12, {OUTDATED: 1}), (9, 12, {}), (12, 4, {OUTDATED: 3})],
+)
+def test_at_most_a_quarter_of_the_workers_leave_until_a_new_one_has_lasted(outdated, at_start, leave):
+    planned = plan_for(0, outdated=outdated, current=1, at_start=at_start)
+    assert leavers(planned) == leave
+    assert not planned.has_shrunk
+
+
+def test_no_slots_are_missing_while_a_rollout_has_too_many():
+    assert plan_for(2, outdated=9, current=1).slots_missing == 0
+
+
+def test_idle_new_workers_leave_without_having_lasted_once_no_outdated_one_is_left():
+    assert leavers(plan_for(0, current=2, passed=2)) == {CURRENT: 2}
+
+
+@pytest.mark.parametrize(("leaving", "vacate"), [(0, 1), (1, 0)])
+def test_no_worker_vacates_while_those_above_the_cap_are_still_leaving(leaving, vacate):
+    assert vacating(plan_for(8, outdated=8, leaving=leaving, limits=Limits(workers=8))) == vacate
+
+
+def test_in_a_stopped_rollout_only_new_workers_leave_for_idleness():
+    planned = plan_for(0, outdated=6, current=2, on_trial=1, failed=1)
+    assert {cut.group: cut.size for cut in planned.leave} == {ON_TRIAL: Size(1, 1), CURRENT: Size(2, 2)}
+
+
+@pytest.mark.parametrize("vacated", [0, 1])
+def test_a_stopped_rollout_replaces_no_worker(vacated):
+    planned = plan_for(12, outdated=12, failed=1, slots_vacated=vacated)
+    assert planned.start == 0
+    assert vacating(planned) == 0
+
+
+@pytest.mark.parametrize(("workers", "above"), [(1, 1), (3, 1), (7, 1), (8, 2), (12, 3)])
+def test_the_floor_is_three_quarters_of_the_workers_or_all_but_one(workers, above):
+    assert plan_for(workers, outdated=workers, at_start=workers).vacate.workers == above
+
+
+def test_the_floor_rises_if_the_target_grows_during_the_rollout():
+    assert plan_for(12, outdated=12, at_start=4).vacate.workers == 3
+
+
+@pytest.mark.parametrize(("need", "cap"), [(8, 0), (20, 8)])
+def test_the_floor_falls_with_the_need_and_the_cap(need, cap):
+    assert plan_for(need, outdated=8, at_start=20, limits=Limits(workers=cap)).vacate.workers == 2
+
+
+@pytest.mark.parametrize(("need", "has_shrunk"), [(11, True), (12, False), (None, False)])
+def test_a_target_has_shrunk_if_it_needs_fewer_workers_than_at_the_start(need, has_shrunk):
+    assert plan_for(need, outdated=12, at_start=12).has_shrunk == has_shrunk
+
+
+@pytest.mark.parametrize("outdated", [9, 5])
+def test_no_worker_vacates_at_or_below_the_floor(outdated):
+    assert vacating(plan_for(12, outdated=outdated, at_start=12)) == 0
+
+
+@pytest.mark.parametrize("progress", [{"slots_vacated": 1}, {"on_trial": 1}, {"on_trial": 2}])
+def test_no_more_workers_vacate_while_the_batch_is_under_way(progress):
+    assert vacating(plan_for(12, outdated=12, **progress)) == 0
+
+
+def test_no_second_worker_starts_while_the_first_is_on_trial():
+    assert plan_for(13, outdated=12, on_trial=1).start == 0
+
+
+def test_all_vacated_room_is_filled_again_even_beyond_the_batch():
+    assert plan_for(0, outdated=9, slots_vacated=3).start == 3
+
+
+def test_the_last_batch_is_only_as_large_as_the_outdated_workers():
+    planned = plan_for(20, outdated=1, current=19, has_lasted=True)
+    assert planned.start == 1
+    assert vacating(planned) == 1
+
+
+def test_a_small_target_replaces_its_second_worker_only_when_the_first_has_lasted():
+    assert plan_for(3, outdated=2, current=1).start == 0
+    assert plan_for(3, outdated=2, current=1, has_lasted=True).start == 1
+
+
+def test_a_large_outdated_worker_is_replaced_by_enough_small_ones():
+    rollout = Replacement(outdated=2, slots_outdated=8, slots_largest=4)
+    assert plan(Census(outdated=Size(2, 8)), Wanted(8, 8), Limits(), rollout).start == 4
+
+
 @st.composite
 def cases(draw):
     count, few = st.integers(0, 40), st.integers(0, 4)
