@@ -11,6 +11,9 @@ reasons that applies, and then the plan is made again:
    outdated ones are surplus. If there is no room on top, outdated ones *vacate* theirs first: a batch at a
    time, and never below the *floor*.
 
+A rollout is *active* while there are outdated workers, even if it has *stopped* because new ones fail.
+Current and outdated workers are *proven*; `rollout.passed` counts those that have passed their trial.
+
 Some cases, in which each worker has one slot:
 
 - 12 are busy, and the cap is lowered to 3. Then 9 leave.
@@ -18,6 +21,7 @@ Some cases, in which each worker has one slot:
 - 12 are outdated, 1 is on trial, and the need falls to 0. None leaves, because the new version may be broken.
 - 9 are outdated, 3 new ones have lasted, 2 are on trial, and 10 are needed. Those on trial do not count yet,
   so 2 outdated ones leave.
+- A rollout has stopped with 7 outdated and 2 new workers, and 3 are needed. Only the 2 new ones leave.
 - There were 12, and each new worker takes the room of two. The floor is 9. When 8 outdated and 2 new ones are
   left, only 1 may vacate. That is too little room, so the rollout waits, and health says so.
 """
@@ -33,12 +37,10 @@ import msgspec
 from vacnet.agent.long_running.census import NOBODY, Census, Group, Size
 from vacnet.decide.rollout import Replacement
 
-FLOOR_LOSS_PART = 1 / 4
-"""A rollout may cost this part of the workers, or one worker if that is more."""
+LOSS_PART = 1 / 4
+"""A rollout may cost this part of the workers, or one. No more are replaced until a new one has lasted."""
 BATCH_PART = 1 / 5
 """At most this part of the slots is being replaced at a time."""
-FIRST_PART = 1 / 4
-"""Only this part is replaced until a new worker has lasted two minutes."""
 
 
 class Wanted(msgspec.Struct, frozen=True):
@@ -83,7 +85,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """Workers for those slots, as far as the cap on workers allows."""
     leave: tuple[Cut, ...] = ()
     vacate: Size = NOBODY
-    """The workers above the floor, and the slots that are left in the batch. Both limit who vacates."""
+    """Two limits for full hosts where nobody leaves: the workers above the floor, and the batch's slots."""
     irreplaceable: frozenset[Group] = frozenset()
     """These do not leave for being idle."""
     retires_old: bool = False
@@ -102,10 +104,12 @@ def plan(census: Census, wanted: Wanted | None, limits: Limits, rollout: Replace
     leave, vacate, has_shrunk = over_cap(census, cap, rollout), NOBODY, False
     if wanted is not None and not leave:
         leave = surplus(census, wanted.most, rollout, irreplaceable)
-        if census.outdated and rollout.passed and not (rollout.has_lasted or rollout.is_stopped):
+        may_yet_crash = (
+            census.outdated and rollout.passed > 0 and not (rollout.has_lasted or rollout.is_stopped)
+        )
+        if may_yet_crash:
             leave = _first_quarter(leave, census, rollout)
-        else:
-            has_shrunk = census.workers_for(wanted.most) < rollout.at_start
+        has_shrunk = not may_yet_crash and census.workers_for(wanted.most) < rollout.at_start
         if below_cap >= 0:
             vacate = may_vacate(census, floor(census, wanted.most, cap, rollout), limits.slots_each, rollout)
     return Plan(
@@ -130,7 +134,7 @@ def _slots_missing(
         return 0 if census.slots else 1
     kept = wanted.most
     if Group.OUTDATED in irreplaceable:  # a new worker is tried beside them, even if no job waits
-        kept = max(kept, census.outdated.slots + rollout.slots_vacated)
+        kept = census.outdated.slots + rollout.slots_vacated
     return max(wanted.least - census.slots, slots_to_replace(census.slots, kept, limits.slots_each, rollout))
 
 
@@ -177,6 +181,14 @@ def surplus(
     return tuple(_cuts(census, groups, Size(census.workers, slots - slots_kept), Why.SURPLUS))
 
 
+def _first_quarter(cuts: Iterable[Cut], census: Census, rollout: Replacement) -> tuple[Cut, ...]:
+    """Limit the surplus until a new worker has lasted two minutes, because it may yet crash."""
+    earlier = census.proven - rollout.passed
+    allowed = earlier - _three_quarters(max(rollout.at_start, earlier))
+    outdated = (cut for cut in cuts if cut.group is Group.OUTDATED and allowed > 0)
+    return tuple(Cut(cut.group, Size(allowed, cut.size.slots), cut.why) for cut in outdated)
+
+
 def _cuts(census: Census, order: Iterable[Group], excess: Size, why: Why) -> Iterator[Cut]:
     """Take an excess from the first group, and what remains from the next."""
     for group in order:
@@ -201,17 +213,7 @@ def floor(census: Census, slots_needed: int, cap: float, rollout: Replacement) -
 
 
 def _three_quarters(workers: int) -> int:
-    return max(0, workers - max(1, int(FLOOR_LOSS_PART * workers)))
-
-
-def _first_quarter(cuts: Iterable[Cut], census: Census, rollout: Replacement) -> tuple[Cut, ...]:
-    """Limit the surplus until a new worker has lasted two minutes, because it may yet crash."""
-    earlier = census.proven - rollout.passed
-    allowed = earlier - _three_quarters(max(rollout.at_start, earlier))
-    outdated = (cut for cut in cuts if cut.group is Group.OUTDATED and allowed > 0)
-    return tuple(
-        Cut(cut.group, Size(min(allowed, cut.size.workers), cut.size.slots), cut.why) for cut in outdated
-    )
+    return max(0, workers - max(1, int(LOSS_PART * workers)))
 
 
 def may_vacate(census: Census, workers_kept: int, slots_each: int, rollout: Replacement) -> Size:
@@ -223,7 +225,7 @@ def may_vacate(census: Census, workers_kept: int, slots_each: int, rollout: Repl
 
 def slots_to_replace(slots: int, slots_kept: int, slots_each: int, rollout: Replacement) -> int:
     """Return for how many slots new workers start, if the target has `slots`."""
-    if not rollout.is_active or rollout.is_stopped:
+    if rollout.is_stopped:
         return 0
     base = min(slots_kept, _slots_before_batch(slots, rollout))
     on_top = min(rollout.slots_outdated, _batch(slots, slots_each, rollout) - rollout.slots_vacated)
@@ -235,7 +237,7 @@ def _batch(slots: int, slots_each: int, rollout: Replacement) -> int:
     total = _slots_before_batch(slots, rollout) // slots_each
     workers = max(1, min(rollout.passed, int(BATCH_PART * total)))
     if not rollout.has_lasted:
-        workers = min(workers, max(1, int(FIRST_PART * total)) - rollout.passed)
+        workers = min(workers, max(1, int(LOSS_PART * total)) - rollout.passed)
     if rollout.is_stopped or workers <= 0:
         return 0
     return max(workers * slots_each, rollout.slots_largest)  # or the largest outdated worker would never go
