@@ -23,6 +23,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "decide": (),
     "gossip-real": ("serf",),
     "staying": ("redis", "workers", "bwrap"),
+    "many-queues": ("redis",),
     "workers": ("redis", "slurm", "htcondor", "workers"),
     "ci-runners": ("gitea", "bwrap"),
     "push": ("sshd", "ansible"),

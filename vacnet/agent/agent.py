@@ -14,7 +14,7 @@ inputs always give the same outputs, byte for byte; recordings and the simulatio
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from random import Random
 from typing import ClassVar, assert_never
 
@@ -101,6 +101,10 @@ class Agent:
             self.scheduler.wake(now)
         elif isinstance(event, events.TargetEvent):
             self._target_changed(event, now)
+        elif isinstance(event, events.QueueEvent):
+            self._queues_changed([event], now)
+        elif isinstance(event, events.QueueNews):
+            self._queues_changed(event.events, now)
         else:
             self._control(event, now)
         self._follow_up(now)
@@ -175,8 +179,7 @@ class Agent:
     def _control(self, event: events.ControlEvent, now: float) -> None:
         match event:
             case events.HostChanged():
-                self.host.facts = event.facts
-                self.scheduler.wake(now)
+                self._host_changed(event.facts, now)
             case events.SettingsChanged():
                 self.scheduler.set_settings(event.settings, now)
                 self.gossip.set_config(_gossip_config(event.settings), now)
@@ -204,6 +207,15 @@ class Agent:
             case _:
                 assert_never(event)
 
+    def _host_changed(self, facts: events.HostFacts, now: float) -> None:
+        """Decide again, unless new measurements can change nothing. Those come every few seconds."""
+        is_routine = self.host.set_facts(facts)
+        targets = self.scheduler.targets.values()
+        if is_routine and all(one.space.is_dormant for one in targets) and now < self._next_decision_at():
+            self._publish_factory(now)
+        else:
+            self.scheduler.wake(now)
+
     def _target_changed(self, event: events.TargetEvent, now: float) -> None:
         if (target := self.scheduler.targets.get(event.target)) is None:
             return
@@ -219,15 +231,22 @@ class Agent:
             case events.RestartOrdered():
                 local.restarts += 1
                 self._effects.append(events.PersistRestart(event.target, local.restarts))
-            case events.QueueAnswered():
-                target.space.source.record_answer(event, now)
-                self._refresh([target], now)
-                return
-            case events.QueueChanged():
-                local.queue.hurry(GAP_SECONDS_MIN if target.status.processors else GAP_SECONDS_COLD, now)
-                self._refresh([target], now)
-                return
         self.scheduler.target_changed(event.target, now)
+
+    def _queues_changed(self, news: Iterable[events.QueueEvent], now: float) -> None:
+        changed = {}
+        for event in news:
+            if (target := self.scheduler.targets.get(event.target)) is None:
+                continue
+            changed[event.target], queue = target, target.local.queue
+            if isinstance(event, events.QueueAnswered):
+                target.space.source.record_answer(event, now)
+                target.space.mark_changed()
+            else:
+                queue.is_wanted_now |= event.is_back
+                queue.hurry(GAP_SECONDS_MIN if target.status.processors else GAP_SECONDS_COLD, now)
+        if changed:
+            self._refresh(list(changed.values()), now)
 
     def _receive(self, event: events.DatagramReceived, now: float) -> None:
         """Handle a datagram. Heartbeats and junk cost next to nothing."""
@@ -250,14 +269,19 @@ class Agent:
     def _refresh(self, targets: Sequence[ScheduledTarget], now: float) -> None:
         """Ask queues or take their answers. Most answers change nothing, and so need no decision."""
         self._inbox.read_rows()
+        updated = []
         for target in targets:
             try:
-                self.scheduler.refresh(target, now)
+                if target.space.is_dormant and now < target.space.next_update(now):
+                    self.scheduler.effects += target.space.ask_if_due(now)
+                else:
+                    updated.append(target)
+                    self.scheduler.refresh(target, now)
             except Exception as error:  # noqa: BLE001 (other targets carry on)
                 self._pause(target.name, error, now)
+        self.scheduler.plan_asking()
         if now < self._next_decision_at():
-            for target in targets:
-                self._publish_row(target, now)
+            self._publish_rows(updated, now)
         self._take_effects()
 
     def _take_effects(self) -> None:
@@ -328,8 +352,11 @@ class Agent:
         for row in [row for name, row in own.items() if name not in targets and not row.gone]:
             left = TargetRow(target=row.target, window=row.window, hold=row.hold, gone=True)
             self.gossip.set_target_row(left, now)  # first, because removed rows make room for others
-        for target in targets.values():
-            self._publish_row(target, now)
+        self._publish_rows(targets.values(), now)
+        self._publish_factory(now)
+
+    def _publish_factory(self, now: float) -> None:
+        targets = self.scheduler.targets
         try:
             free = self.scheduler.capacity.free(now).processors
         except Exception as error:  # noqa: BLE001 (running machines carry on)
@@ -338,6 +365,11 @@ class Agent:
                 self._pause(name, error, now)
         suspect = any(target.local.self_check.suspicion.count for target in targets.values())
         self.gossip.set_factory_row(self.host.row(self._instance, free, suspect=suspect), now)
+
+    def _publish_rows(self, targets: Iterable[ScheduledTarget], now: float) -> None:
+        with self.scheduler.capacity.same_occupants():
+            for target in targets:
+                self._publish_row(target, now)
 
     def _publish_row(self, target: ScheduledTarget, now: float) -> None:
         try:

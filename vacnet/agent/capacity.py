@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Container, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 
 import msgspec
 from msgspec.structs import replace
@@ -179,13 +180,46 @@ class Capacity(msgspec.Struct):
     targets: Mapping[str, ScheduledTarget]
     epilogs: dict[str, Allocation] = msgspec.field(default_factory=dict)
     """By UUID, the room of ended machines that is still being cleaned."""
+    _occupants: list[ScheduledTarget] | None = None
+    _can_join_superslots: bool = False
+
+    def settings_changed(self) -> None:
+        offered = [target.definition for target in self.targets.values() if target.has_share]
+        longest = max((target.max_wallclock_seconds for target in offered), default=0)
+        self._can_join_superslots = any(target.min_wallclock_seconds < longest for target in offered)
+
+    def occupants(self) -> list[ScheduledTarget]:
+        """Return the targets that may use or keep room here. Of hundreds of queues, few do."""
+        if self._occupants is not None:
+            return self._occupants
+        return [
+            one
+            for one in self.targets.values()
+            if one.local.machines
+            or one.claim.processors
+            or one.reservation.processors
+            or one.awaited.processors
+            or one.rollout.vacancies
+        ]
+
+    @contextmanager
+    def same_occupants(self) -> Iterator[None]:
+        """Find the `occupants` only once for a loop. It must `admit` any other target that takes room."""
+        before, self._occupants = self._occupants, self.occupants()
+        try:
+            yield
+        finally:
+            self._occupants = before
+
+    def admit(self, target: ScheduledTarget) -> None:
+        if self._occupants is not None and not any(one is target for one in self._occupants):
+            self._occupants.append(target)
 
     def machines(self, without: Container[str] = ()) -> list[Allocation]:
         """Return what each machine uses until its epilog has run, `without` those of some UUIDs."""
         unfinished = [
             machine.allocation
-            for target in self.targets.values()
-            if target.local.machines
+            for target in self.occupants()
             for machine in target.local.unfinished()
             if machine.uuid not in without
         ]
@@ -223,7 +257,7 @@ class Capacity(msgspec.Struct):
         """Yield what other targets claim. Of two that await room, the one that asked first gets it first."""
         own = self.targets.get(except_target)
         own_at = own.awaited.asked_at if own is not None else None
-        for target in self.targets.values():
+        for target in self.occupants():
             if target is own or (own is not None and own.may_borrow(target, now)):
                 continue
             if target.rollout.vacancies:
@@ -249,7 +283,7 @@ class Capacity(msgspec.Struct):
 
     def unclaimed(self, now: float) -> Resources:
         """Return what machines leave free, claims not counted."""
-        counts = [target.local.counts(now) for target in self.targets.values() if target.local.machines]
+        counts = [target.local.counts(now) for target in self.occupants() if target.local.machines]
         taken = [one for counted in counts for one in counted.allocations]
         return placement.without(self.whole(), (*taken, *self.epilogs.values()))
 
@@ -284,12 +318,9 @@ class Capacity(msgspec.Struct):
     def superslots(self, without: Container[str] = ()) -> tuple[Superslot, ...]:
         """Return the superslots with free processors; none if no machine could ever join one."""
         slot_size = self.host.settings.processors_per_superslot
-        offered = [target.definition for target in self.targets.values() if target.has_share]
-        longest = max((target.max_wallclock_seconds for target in offered), default=0)
-        can_be_joined = any(target.min_wallclock_seconds < longest for target in offered)
-        return (
-            placement.superslots(self.machines(without), slot_size) if slot_size > 1 and can_be_joined else ()
-        )
+        if slot_size <= 1 or not self._can_join_superslots:
+            return ()
+        return placement.superslots(self.machines(without), slot_size)
 
     def machines_that_fit(
         self, target: ScheduledTarget, room: Resources, gone: Iterable[OwnMachine], now: float
@@ -330,7 +361,7 @@ class Capacity(msgspec.Struct):
         """Return how many more machines may be starting at the same time; infinity if there is no limit."""
         if not (most := self.host.settings.starting_max):
             return math.inf
-        starting = sum(target.local.counts(now).row.machines_starting for target in self.targets.values())
+        starting = sum(target.local.counts(now).row.machines_starting for target in self.occupants())
         return max(0, most - starting)
 
     def deadline_of(self, target: ScheduledTarget, processors: int, now: float) -> float:

@@ -75,7 +75,7 @@ class StartCheck(msgspec.Struct, frozen=True, dict=True):
     @property
     def kept_for(self) -> list[str]:
         """Return the other targets for which this host keeps room."""
-        others = (target for target in self.capacity.targets.values() if target is not self.target)
+        others = (target for target in self.capacity.occupants() if target is not self.target)
         return [target.name for target in others if target.processors_kept]
 
     @property

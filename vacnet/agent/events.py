@@ -58,6 +58,8 @@ class AskQueue(msgspec.Struct, frozen=True):
     """Run a target's `work_command`; the answer is `QueueAnswered`."""
 
     target: Target
+    has_workers: bool = False
+    """Whether it has machines in the space, which may take jobs before any count shows them."""
 
 
 class AskToLeave(msgspec.Struct, frozen=True):
@@ -425,6 +427,17 @@ class QueueChanged(msgspec.Struct, frozen=True):
     """A queue that was empty at this factory's last question may have a new job."""
 
     target: str
+    is_back: bool = False
+    """Whether that question failed instead, and the broker answers again."""
+
+
+QueueEvent = QueueAnswered | QueueChanged
+
+
+class QueueNews(msgspec.Struct, frozen=True):
+    """What several queues said at the same time. One decision follows for all of them."""
+
+    events: tuple[QueueEvent, ...]
 
 
 class PeersChanged(msgspec.Struct, frozen=True):
@@ -461,7 +474,16 @@ class Woke(msgspec.Struct, frozen=True):
 
 
 MachineNews = MachineStarted | MachineProved | MachineRevised | GpusFound | MachineEnded | MachineNotMade
-TargetEvent = HoldOrdered | WakeOrdered | RestartOrdered | QueueAnswered | QueueChanged
+TargetEvent = HoldOrdered | WakeOrdered | RestartOrdered
 Changed = HostChanged | SettingsChanged | PeersChanged | KeysChanged
 ControlEvent = Changed | RemovalOrdered | QuestionAnswered | Stopping | Woke
-Event = DatagramReceived | MachineAdopted | MachineNews | RoomFreed | TargetEvent | ControlEvent
+Event = (
+    DatagramReceived
+    | MachineAdopted
+    | MachineNews
+    | RoomFreed
+    | TargetEvent
+    | QueueEvent
+    | QueueNews
+    | ControlEvent
+)

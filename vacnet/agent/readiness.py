@@ -80,7 +80,7 @@ class Host(msgspec.Struct):
     def update(self, contact: PeerContact, now: float) -> None:
         """Work out again which vetoes are in force."""
         self.contact, self.wake_at = contact, math.inf
-        facts, settings = self.facts, self.settings
+        facts = self.facts
         blocks = {
             Rule.HOST_DRAINING: facts.draining,
             Rule.HOST_SETTINGS: facts.settings_bad,
@@ -92,6 +92,14 @@ class Host(msgspec.Struct):
             Rule.HOST_CRASHES: facts.crashes,
             Rule.HOST_HEALTH: facts.why_blocked(Rule.HEALTH_FAILED, EVERY_TARGET),
             Rule.HOST_SETTLING: self._must_settle(contact, now),
+            **self._shortages(),
+        }
+        self.vetoes = tuple(veto for veto, is_blocked in blocks.items() if is_blocked)
+        self.is_isolated = contact.missing and not self.is_settling
+
+    def _shortages(self) -> dict[Rule, object]:
+        facts, settings = self.facts, self.settings
+        return {
             Rule.HOST_OVERLOAD: facts.load > self.load_limit * (1 - self._margin(Rule.HOST_OVERLOAD)),
             Rule.HOST_MEMORY: facts.memory_free_bytes
             < round(settings.memory_free_bytes_min * (1 + self._margin(Rule.HOST_MEMORY))),
@@ -99,8 +107,17 @@ class Host(msgspec.Struct):
             or facts.disk_free_bytes
             < round(settings.disk_free_bytes_min * (1 + self._margin(Rule.HOST_DISK))),
         }
-        self.vetoes = tuple(veto for veto, is_blocked in blocks.items() if is_blocked)
-        self.is_isolated = contact.missing and not self.is_settling
+
+    def set_facts(self, facts: HostFacts) -> bool:
+        """Return whether they only bring new measurements, which cross no limit."""
+        before, shortages, self.facts = self.facts, self._shortages(), facts
+        measured = msgspec.structs.replace(
+            before,
+            load=facts.load,
+            memory_free_bytes=facts.memory_free_bytes,
+            disk_free_bytes=facts.disk_free_bytes,
+        )
+        return facts != before and facts == measured and shortages == self._shortages()
 
     def _margin(self, veto: Rule) -> float:
         return MARGIN if veto in self.vetoes else 0.0

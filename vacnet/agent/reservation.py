@@ -46,6 +46,8 @@ class KeepRoom(msgspec.Struct, frozen=True):
         if unmet is None or (unmet in LACKS_ROOM and unmet is not Rule.FIT_NEVER):
             demand = self._demand(check, able_here=unmet is None)
             target.reservation.review(demand, partial(self._room_in, target), self.now, self.rng)
+            if target.reservation.processors:
+                self.capacity.admit(target)
         else:
             target.reservation.withdraw()
 

@@ -122,8 +122,9 @@ class Scheduler:
             self.targets[name].offered = False
             self.targets[name].local.define(replace(self.targets[name].definition, target_share=0.0))
         self._forget_ended(now)
+        self.capacity.settings_changed()
         self.memory.settings_changed(now)
-        self.large = tuple(one.name for one in settings.targets if placement.is_large(one, settings.targets))
+        self.large = placement.large_targets(settings.targets)
         for name in self.targets.keys() - {*self.large}:
             self.targets[name].reservation.withdraw()
         self.only_elsewhere = None
@@ -209,7 +210,7 @@ class Scheduler:
             self.wake(target.resume_at)
         are_all_paused = self.targets and all(target.has_bug for target in self.targets.values())
         choice = None if are_all_paused else self._decide(self.members(now), now)
-        self._plan_asking()
+        self.plan_asking()
         vetoes = (Reason("", veto) for veto in self.host.vetoes)
         reasons = (target.reason for target in self.targets.values() if target.reason)
         return Decision(now, choice.chosen if choice else "", (*vetoes, *reasons), choice)
@@ -235,6 +236,16 @@ class Scheduler:
         self._review_rollouts(now)
         self._review_long_running(now)
         self._review_spares(now)
+        with self.capacity.same_occupants():
+            ready = self._find_ready(members, now)
+        choice = self._choose(ready, members, now) if ready else None
+        self.deciding_for = None
+        self.effects += self.memory.record(now)
+        self.wake(self.memory.save_at)
+        return choice
+
+    def _find_ready(self, members: CountedMembers, now: float) -> list[ScheduledTarget]:
+        """Make room where that is due; return the targets that could claim or start a machine now."""
         self._take_back(members, now)
         updates = (target.space.next_update(now) for target in self.in_turn())
         self.wake(min(updates, default=members.changes_at))
@@ -249,11 +260,7 @@ class Scheduler:
             ready = [
                 one for one in self.in_turn(ready) if not StartCheck(one, self.capacity, now).first_unmet()
             ]
-        choice = self._choose(ready, members, now) if ready else None
-        self.deciding_for = None
-        self.effects += self.memory.record(now)
-        self.wake(self.memory.save_at)
-        return choice
+        return ready
 
     def _review_fitness(self, members: CountedMembers, now: float) -> None:
         has_changed = self.only_elsewhere is None
@@ -276,12 +283,11 @@ class Scheduler:
         """Update one target after news of its queue, and decide again only if that changes anything."""
         if target.has_bug:
             return
-        before = _effect_of_answers(target, now)
+        before = target.space.effect_of_answers(now)
         self._update(target, now)
-        self.wake(target.space.next_update(now) if _effect_of_answers(target, now) == before else now)
-        self._plan_asking()
+        self.wake(target.space.next_update(now) if target.space.effect_of_answers(now) == before else now)
 
-    def _plan_asking(self) -> None:
+    def plan_asking(self) -> None:
         self.ask_at = min([target.local.queue.due for target in self.targets.values()], default=math.inf)
 
     def _total_processors(self, now: float) -> None:
@@ -482,13 +488,6 @@ class Scheduler:
         self._starts(now).start_turn(chosen)
         self.wake(now)
         return self.choice
-
-
-def _effect_of_answers(target: ScheduledTarget, now: float) -> tuple[object, ...]:
-    status = target.space.status
-    is_doubted = now < target.local.self_check.doubted_until
-    overflow = target.space.overflow and target.space.overflow.machines
-    return status.state, status.demand, status.jobs_set_aside, is_doubted, overflow
 
 
 def _pass_over(targets: Sequence[ScheduledTarget], rule: Rule) -> None:

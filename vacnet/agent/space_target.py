@@ -77,6 +77,8 @@ class SpaceTarget(msgspec.Struct):
     """When the time alone outdates the status; None if a change already has."""
     _members: CountedMembers | None = None
     _scale: Scale = backoff.ANY_SCALE
+    _added_up: tuple[TargetReport, TargetStatus] | None = None
+    """This factory's own row and the sum of all rows, earlier in the same update."""
     _orders: WakeOrders = msgspec.field(default_factory=WakeOrders)
     _strays: Strays = msgspec.field(default_factory=Strays)
     _new_windows: list[BackoffWindow] = msgspec.field(default_factory=list)
@@ -153,7 +155,7 @@ class SpaceTarget(msgspec.Struct):
         self, settings: AgentSettings, members: CountedMembers, scale: Scale, now: float
     ) -> Iterator[PersistWindow | PersistHold | PersistRestart | AskQueue]:
         """Update the window and the status, and yield what to do about them."""
-        self._scale = scale
+        self._scale, self._added_up = scale, None
         local, window, hold, restarts = self.local, self.local.window, self.local.hold, self.local.restarts
         self._read_rows(members, now)
         status = self._update_window(settings, now)
@@ -164,8 +166,7 @@ class SpaceTarget(msgspec.Struct):
         self.backlog.note(status)
         self.growth.note(status, now)
         self.status_with_us = replace(status, candidates=(*status.candidates, settings.factory))
-        if local.queue.should_ask(local.target, self.factory, self.totals.reports.values(), now):
-            yield AskQueue(local.target)
+        yield from self.ask_if_due(now)
         ends = [claim.expires_at for claim in status.claims]
         ends += [kept.kept_at + RESERVATION_SECONDS_MAX for kept in status.reservations]
         ends += [at for at in (local.queue.expires_at(status), self._orders.due(status, now)) if at > now]
@@ -178,6 +179,23 @@ class SpaceTarget(msgspec.Struct):
             yield PersistHold(local.target.name, local.hold)
         if restarts != local.restarts:
             yield PersistRestart(local.target.name, local.restarts)
+
+    def ask_if_due(self, now: float) -> Iterator[AskQueue]:
+        local, status = self.local, self.status
+        if local.queue.should_ask(local.target, self.factory, self.totals.reports.values(), now):
+            yield AskQueue(local.target, has_workers=status.machines_running + status.machines_starting > 0)
+
+    @property
+    def is_dormant(self) -> bool:
+        """Whether it had neither jobs nor machines at the last update."""
+        status = self.status
+        return status.state is WindowState.EMPTY and status.demand.is_empty and not status.processors
+
+    def effect_of_answers(self, now: float) -> tuple[object, ...]:
+        """Return all that an answer of the queue may change for a decision."""
+        status, is_doubted = self.status, now < self.local.self_check.doubted_until
+        overflow = self.overflow and self.overflow.machines
+        return status.state, status.demand, status.jobs_set_aside, is_doubted, overflow
 
     def _review_overflow(self, after_seconds: int, members: CountedMembers, now: float) -> float:
         """Work out what this factory may start if it is in reserve; return when that changes by itself."""
@@ -266,8 +284,10 @@ class SpaceTarget(msgspec.Struct):
     def _back_off_if_due(self, status: TargetStatus, settings: AgentSettings, now: float) -> TargetStatus:
         """Pause the target here or everywhere, if own machines call for that; return the new status."""
         local = self.local
+        if status.is_paused:
+            return status
         own = own_report(local, settings, now)
-        fails = not status.is_paused and self._fails_on_most_hosts(own, now)
+        fails = self._fails_on_most_hosts(own, now)
         excusing = self.machines_excusing(status, now)
         if not (fails or _finds_no_work(status, own.row, local.nowork_ends, excusing)):
             return status
@@ -321,8 +341,14 @@ class SpaceTarget(msgspec.Struct):
         """Read this factory's own row again, and return the sum of all rows."""
         local = self.local
         self.totals.set_window(local.window.identity)
-        self._put(own_report(local, settings, now), now)
-        return status_from_totals(local.target, local.window, self.totals, now, self._scale)
+        own = own_report(local, settings, now)
+        self._put(own, now)
+        if self._added_up is None or self._added_up[0] != own:
+            self._added_up = (
+                own,
+                status_from_totals(local.target, local.window, self.totals, now, self._scale),
+            )
+        return self._added_up[1]
 
     def _learn(self, status: TargetStatus, now: float) -> bool:
         """Learn from machines elsewhere and from the time; return whether that changes the status."""

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from copy import copy
+from functools import cached_property
 from random import Random
 
 import msgspec
@@ -35,7 +36,7 @@ from vacnet.outcomes import SPARE_NOT_NEEDED
 Leaver = tuple[ScheduledTarget, OwnMachine]
 
 
-class TakeBack(msgspec.Struct, frozen=True):
+class TakeBack(msgspec.Struct, frozen=True, dict=True):
     """One look at all targets of a host."""
 
     capacity: Capacity
@@ -67,6 +68,7 @@ class TakeBack(msgspec.Struct, frozen=True):
                 yield from self._ask(target, leavers)
             elif room.has_turn:
                 room.processors, room.due = machines * size, now + target.definition.claim_wait_seconds
+                self.capacity.admit(target)
             else:
                 room.has_turn, room.due = True, now + self._wait_seconds(target, leavers)
 
@@ -75,13 +77,17 @@ class TakeBack(msgspec.Struct, frozen=True):
         asks_nobody = self.rules.knows_demand and all(one.is_leaving or one.is_idle for _, one in leavers)
         soonest = 0 if asks_nobody else min(other.definition.yield_seconds for other, _ in leavers)
         wait = placement.reservation_wait_seconds(soonest, self.factories, self.rng)
-        if not asks_nobody and any(one.demand.spare for one in self.capacity.targets.values()):
+        if not asks_nobody and self._with_spares:
             wait += placement.SPREAD_SECONDS_MAX
         return wait * placement.haste(target.space.status)
 
+    @cached_property
+    def _with_spares(self) -> list[ScheduledTarget]:
+        return [one for one in self.capacity.targets.values() if one.demand.spare]
+
     def _spare_machines(self, taker: ScheduledTarget) -> list[Leaver]:
         """Return this host's spare machines of other targets."""
-        givers = (one for one in self.capacity.targets.values() if one.demand.spare and one is not taker)
+        givers = (one for one in self._with_spares if one is not taker)
         return [
             (giver, one) for giver in givers for one in _may_be_spare(giver, self.now)[: giver.demand.spare]
         ]
@@ -143,9 +149,7 @@ class TakeBack(msgspec.Struct, frozen=True):
         definition, weight = target.definition, self.capacity.host.settings.weight
         if most := definition.max_machines_per_factory:
             needed = min(needed, most - target.local.counts(self.now).unfinished)
-        machines = [
-            (other, one) for other in self.capacity.targets.values() for one in other.local.unfinished()
-        ]
+        machines = [(other, one) for other in self.capacity.occupants() for one in other.local.unfinished()]
         leaving = [pair for pair in machines if pair[1].is_leaving]
         coming_free = (*map(_uses, leaving), *self.capacity.epilogs.values())
         free = placement.freed(self.capacity.free(self.now, except_target=target.name), coming_free)

@@ -23,6 +23,8 @@ from vacnet.problems import Problem, ProblemError
 
 BYTES_MAX = 8 << 20
 """What a server may send for one question."""
+RECONNECT_SECONDS = 60.0
+"""After a failover, a host name or a proxy leads only new connections to the new server."""
 
 WRONG_PASSWORD = Problem(
     "queue.wrong-password",

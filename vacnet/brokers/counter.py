@@ -1,10 +1,13 @@
-"""Counts a target's `queue`, with its variables as they are at each poll."""
+"""Counts a target's `queue`, with the present values of its variables."""
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from functools import partial
+
+import msgspec
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.brokers.connections import invalid
@@ -18,38 +21,51 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import read_variables
 from vacnet.problems import Problem, ProblemError
 
+REREAD_SECONDS = 60.0
+"""A target keeps its revision while any of its files is unreadable, so the variables are read this often."""
+
+
+class _Expansion(msgspec.Struct, frozen=True):
+    target: Target
+    queue: Queue
+    at: float
+
 
 class QueueCounter:
     """Asks the `queue` of one target, never twice at the same time."""
 
     def __init__(self, on_change: Callable[[], None] = lambda: None) -> None:
-        """After an answer that no job waits, `on_change` is called once if one may have come."""
+        """Unless the last poll has counted waiting jobs, `on_change` is called once if the next one may."""
         self._on_change = on_change
         self._lock = asyncio.Lock()
         self._files = HangSafeReader(TIMEOUT_SECONDS)
+        self._expansion: _Expansion | None = None
         self.failover: Failover | None = None
-        self._was_empty = False
+        self._awaits_job = False
         self._may_have_new_job = False
 
-    async def count(self, target: Target, queue: Queue, ca_file: str = "") -> Count:
-        """Return what the queue says.
+    async def count(
+        self, target: Target, queue: Queue, ca_file: str = "", *, may_share: bool = False
+    ) -> Count:
+        """Return what the queue says. It `may_share` a connection unless workers wait for its jobs.
 
         Raises:
             UnavailableError: it gives no answer.
         """
         async with self._lock:
-            self._was_empty = self._may_have_new_job = False
+            self._awaits_job = self._may_have_new_job = False
             try:
-                count = await self._count(await self._expanded(target, queue), ca_file)
+                count = await self._count(await self._expanded(target, queue), ca_file, may_share=may_share)
             except RefusedError as error:
                 problem = invalid(error)
             except ProblemError as error:
                 problem = error.problem
             else:
-                self._was_empty = not count.waiting
+                self._awaits_job = not count.waiting
                 asyncio.get_running_loop().call_soon(self._announce)  # once the caller has used the answer
                 running = count.running and _in_range(count.running)
                 return Count(_in_range(count.waiting), running, count.has_moved)
+            self._awaits_job, self._expansion = True, None
         raise UnavailableError(problem.about(f"no job count from the {queue.kind} queue"))
 
     def problems(self) -> list[Problem]:
@@ -58,28 +74,33 @@ class QueueCounter:
 
     async def close(self) -> None:
         """Drop the connections, and forget what they have seen."""
-        failover, self.failover, self._was_empty = self.failover, None, False
+        failover, self.failover, self._awaits_job = self.failover, None, False
         if failover:
             await failover.close()
 
     async def _expanded(self, target: Target, queue: Queue) -> Queue:
-        if not queue.has_variables:
-            return queue
-        return queue.expanded(await self._files.run("environment_file", partial(read_variables, target)))
+        """Fill in the variables. An edit of their file changes the revision of a target that has one."""
+        last, now = self._expansion, time.monotonic()
+        if last and last.target is target and target.revision and now < last.at + REREAD_SECONDS:
+            return last.queue
+        if queue.has_variables:
+            queue = queue.expanded(await self._files.run("environment_file", partial(read_variables, target)))
+        self._expansion = _Expansion(target, queue, now)
+        return queue
 
-    async def _count(self, queue: Queue, ca_file: str) -> Count:
+    async def _count(self, queue: Queue, ca_file: str, *, may_share: bool) -> Count:
         if self.failover is None or (self.failover.queue, self.failover.ca_file) != (queue, ca_file):
             await self.close()
             self.failover = Failover(queue, ca_file, self._note_change)
-        return await self.failover.count()
+        return await self.failover.count(may_share=may_share)
 
     def _note_change(self) -> None:
         self._may_have_new_job = True
         self._announce()
 
     def _announce(self) -> None:
-        if self._was_empty and self._may_have_new_job:
-            self._was_empty = False
+        if self._awaits_job and self._may_have_new_job:
+            self._awaits_job = False
             self._on_change()
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from typing import Protocol
+from abc import ABC, abstractmethod
 
 import msgspec
 
@@ -31,15 +31,22 @@ class QueueName(msgspec.Struct, frozen=True):
     """None if it is the target's."""
 
 
-class Client(Protocol):
+class Client(ABC):
     """Counts a queue on one server, and stays connected between questions."""
 
-    awaits_management: bool
+    awaits_management: bool = False
     """Whether the broker has answered the last question, but its management API has not."""
+    is_shared: bool = False
+    """Whether other queues use its connection too. That is then repaired and renewed without `close`."""
 
+    async def share(self, *, is_allowed: bool) -> None:  # noqa: B027 (most cannot)
+        """Use one connection with other queues, if it can. It may then miss jobs that are taken at once."""
+
+    @abstractmethod
     async def count(self) -> Count:
-        """Connect if necessary, and ask. After any error, the caller calls `close`."""
+        """Connect if necessary, and ask. After any error, the caller calls `close` unless `is_shared`."""
 
+    @abstractmethod
     async def close(self) -> None:
         """Drop the connection, without waiting long for the server. `count` connects again."""
 

@@ -56,9 +56,9 @@ class Failover:
         self.in_use = self._pollers[0]
         self._backlogs: dict[Poller, _Backlog] = {}
 
-    async def count(self) -> Count:
+    async def count(self, *, may_share: bool) -> Count:
         """Return the count of the address that new workers use; raises `UnavailableError`."""
-        counts = await self._poll()
+        counts = await self._poll(may_share=may_share)
         if not counts:
             raise UnavailableError(next(one.problem for one in self._pollers if one.problem))
         self.in_use = min(counts, key=lambda poller: counts[poller].is_replica)
@@ -70,10 +70,11 @@ class Failover:
         has_moved = any(one.has_moved for one in (count, *others.values()))
         return Count(count.waiting, 1 if count.running == 0 and runs_elsewhere else count.running, has_moved)
 
-    async def _poll(self) -> dict[Poller, Count]:
+    async def _poll(self, *, may_share: bool) -> dict[Poller, Count]:
         """Return the answers in the order of the addresses. Wait for one that was down only if all are."""
-        polls = {poller: poller.poll() for poller in self._pollers}
-        if not any(await asyncio.gather(*(poll for poller, poll in polls.items() if not poller.problem))):
+        polls = {poller: poller.poll(may_share=may_share) for poller in self._pollers}
+        were_up = [poll for poller, poll in polls.items() if not poller.problem]
+        if not any([await poll for poll in were_up]):
             await asyncio.gather(*polls.values())
         return {poller: count for poller, poll in polls.items() if poll.done() and (count := poll.result())}
 

@@ -11,7 +11,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
-from vacnet.brokers.connections import explain, invalid
+from vacnet.brokers.connections import RECONNECT_SECONDS, explain, invalid
 from vacnet.brokers.counts import Client, Count
 from vacnet.config.queue import Queue, Server, Service
 from vacnet.config.values import RefusedError
@@ -19,8 +19,6 @@ from vacnet.drivers.base import HangSafeReader
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem, ProblemError
 
-RECONNECT_SECONDS = 60.0
-"""After a failover, a host name or a proxy leads only new connections to the new server."""
 _MANAGEMENT_HANGS = Problem(
     "queue.timeout",
     "the server at the address in management_url did not respond in time",
@@ -44,11 +42,13 @@ class Poller:
         self._files = HangSafeReader()
         self._client: Client | None = None
         self._connected_at = 0.0
+        self._may_share = False
         self._task: asyncio.Task[Count | None] | None = None
 
-    def poll(self) -> asyncio.Task[Count | None]:
+    def poll(self, *, may_share: bool = False) -> asyncio.Task[Count | None]:
         """Start a poll, unless one is running. Its result is None if it fails."""
         if self._task is None or self._task.done():
+            self._may_share = may_share
             self._task = asyncio.create_task(self._poll())
         return self._task
 
@@ -74,13 +74,13 @@ class Poller:
 
     async def _count(self) -> Count:
         # One more attempt on an old connection, which a server or a firewall may have dropped meanwhile.
-        is_old = self._client is not None
+        is_old = self._client is not None and not self.problem
         seconds = TIMEOUT_SECONDS / (1 + is_old + self._has_alternatives)
         has_moved = False
-        if self._client:
+        if self._client and is_old:
             with suppress(UnavailableError):
                 count = await self._ask(seconds)
-                if time.monotonic() < self._connected_at + RECONNECT_SECONDS:
+                if self._client.is_shared or time.monotonic() < self._connected_at + RECONNECT_SECONDS:
                     return count
                 has_moved = count.has_moved  # only the old connection knows what has happened meanwhile
                 await self._client.close()
@@ -91,12 +91,14 @@ class Poller:
     async def _ask(self, seconds: float) -> Count:
         if self._client is None:
             self._client = await self._files.run("the client and its certificates", self._make_client)
+        await self._client.share(is_allowed=self._may_share)
         try:
             async with asyncio.timeout(seconds):
                 return await self._client.count()
         except Exception as error:  # noqa: BLE001 (libraries raise anything if a server answers nonsense)
             self.is_management_at_fault = self._client.awaits_management
-            await self._drop_client()
+            if not self._client.is_shared:
+                await self._drop_client()
             if self.is_management_at_fault and isinstance(error, TimeoutError):
                 raise UnavailableError(_MANAGEMENT_HANGS) from None
             raise UnavailableError(explain(error)) from None

@@ -22,7 +22,7 @@ from pamqp.constants import DOMAIN_REGEX
 from yarl import URL
 
 from vacnet.brokers.connections import WRONG_PASSWORD, Link
-from vacnet.brokers.counts import Count
+from vacnet.brokers.counts import Client, Count
 from vacnet.brokers.web import Endpoint
 from vacnet.config.queue import USUAL_NAMES, Queue, QueueKind, Server
 from vacnet.machines.driver import UnavailableError
@@ -88,7 +88,7 @@ class _OwnSocket(TransportFactory):
         return await self._link.open()
 
 
-class RabbitClient:
+class RabbitClient(Client):
     """A `Client` for all kinds of queues on RabbitMQ."""
 
     def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
@@ -102,7 +102,6 @@ class RabbitClient:
         self._channel: AbstractChannel | None = None
         self._ready: dict[str, int] = {}
         self._handled: int | None = None
-        self.awaits_management = False
 
     async def count(self) -> Count:
         self._link.renew_limit()

@@ -3,20 +3,25 @@
 A worker that waits takes a new job at once, so no count ever shows it. `WATCH` does: an empty transaction
 then fails. Client tracking tells of it too, and without being asked, but it confuses keys of the same name in
 different databases. So it announces new jobs, and stands in for `WATCH` only where that is forbidden.
+
+`WATCH` does not say which key has changed, so a queue with waiting workers needs a connection of its own.
+All other queues of a server share one.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from typing import Any
 
 import msgspec
 from redis.exceptions import RedisError, ResponseError
 
-from vacnet.brokers.connections import Link, TooLargeError
-from vacnet.brokers.counts import Count
-from vacnet.brokers.redis_connection import Command, RedisConnection, refusal
+from vacnet.brokers.connections import TooLargeError
+from vacnet.brokers.counts import Client, Count
+from vacnet.brokers.redis_connection import Command, refusal
 from vacnet.brokers.redis_layouts import LAYOUTS
+from vacnet.brokers.redis_pipeline import RedisPipeline, shared_pipeline
 from vacnet.config.queue import Queue, Server
 from vacnet.machines.driver import UnavailableError
 
@@ -43,78 +48,119 @@ class _Snapshot(msgspec.Struct, frozen=True):
         )
 
 
-class RedisClient:
+class RedisClient(Client):
     """A `Client` for all kinds of queues on Redis."""
 
-    awaits_management = False
-
     def __init__(self, queue: Queue, server: Server, ca_file: str, on_change: Callable[[], None]) -> None:
-        self._link = Link(server, ca_file)
-        self._redis = RedisConnection(self._link)
-        self._layout = LAYOUTS[queue.kind](queue, self._redis.run)
+        self._server, self._ca_file = server, ca_file
+        self._pipeline: RedisPipeline | None = None
+        self._layout = LAYOUTS[queue.kind](queue, self._run)
         self._lists = self._layout.lists()
+        self._entrances = self._layout.entrances()
         self._on_change = on_change
         self._watch: tuple[Command, ...] = ()
         self._last: _Snapshot | None = None
         self._unread_until = 0.0
         self._was_list_reported = False
+        self._has_failed = False
+        self._generation: int | None = None
+        """The pipeline's at the last count; None once a gap was reported."""
+
+    async def share(self, *, is_allowed: bool) -> None:
+        if self.is_shared != is_allowed:
+            await self.close()
+            self.is_shared = is_allowed
 
     async def count(self) -> Count:
-        await self._redis.stop_listening()
         try:
             count = await self._count_or_ask_less()
-        except RedisError as error:
-            if problem := refusal(error):
+        except Exception as error:
+            self._has_failed = True
+            if isinstance(error, RedisError) and (problem := refusal(error)):
                 raise UnavailableError(problem) from None
             raise
-        self._redis.start_listening()
+        self._has_failed = False
         return count
 
     async def close(self) -> None:
-        self._link.abort()
-        await self._redis.stop_listening()
-        await self._redis.disconnect(nowait=True)
+        pipeline, self._pipeline = self._pipeline, None
+        if pipeline:
+            await pipeline.leave(self)
+
+    def _join(self) -> RedisPipeline:
+        if self._pipeline is None:
+            make = shared_pipeline if self.is_shared else RedisPipeline
+            self._pipeline = make(self._server, self._ca_file)
+            self._pipeline.join(self)
+        return self._pipeline
+
+    async def _run(self, *commands: Command) -> list[Any]:
+        return await self._join().run(int(self._server.database), *commands)
 
     async def _count_or_ask_less(self) -> Count:
+        if self._has_failed and not self._layout.guesses_keys:  # so the guessed keys may not be at fault
+            self._choose_keys(guesses=True)
         try:
             return await self._count()
         except TooLargeError:
             self._unread_until = time.monotonic() + UNREAD_SECONDS
         except ResponseError:
-            self._layout.guesses_keys = False
-            self._lists, self._last = self._layout.lists(), None
-        await self.close()
+            self._choose_keys(guesses=False)
+        if not self.is_shared:
+            await self.close()
         return await self._count()
 
-    async def _connect(self) -> None:
-        await self._redis.connect()  # type: ignore[no-untyped-call] # redis-py has no types for it
-        await self._redis.track(self._note_change)
+    def _choose_keys(self, *, guesses: bool) -> None:
+        self._layout.guesses_keys = guesses
+        self._lists, self._entrances, self._last = self._layout.lists(), self._layout.entrances(), None
+
+    async def _allowed_watch(self) -> tuple[Command, ...]:
         watch = (("MULTI",), ("EXEC",), ("WATCH", *self._lists))
-        self._watch = watch if await self._redis.allows(*watch) else ()
+        try:
+            await self._run(*watch)
+        except ResponseError:
+            return ()
+        return watch
+
+    async def _read_lists(self) -> tuple[dict[str, int], bool]:
+        """Return their lengths, and whether any was written since the last time."""
+        # Celery has many lists, and one command shows that all are empty.
+        if self.is_shared and len(self._lists) > 1 and await self._run(("EXISTS", *self._lists)) == [0]:
+            replies: list[Any] = [0] * len(self._lists)
+        else:
+            replies = await self._run(*self._watch, *(("LLEN", key) for key in self._lists))
+        was_written = replies[1] is None if self._watch else self._was_list_reported and not self.is_shared
+        self._was_list_reported = False
+        return dict(zip(self._lists, map(int, replies[len(self._watch) :]), strict=True)), was_written
 
     async def _count(self) -> Count:
-        self._link.renew_limit()
-        if not self._redis.is_connected:
-            await self._connect()
-        is_replica = await self._redis.check_role()
+        if self._pipeline is None:
+            self._watch = () if self.is_shared else await self._allowed_watch()
+        pipeline = self._join()
+        if self.is_shared:
+            pipeline.renew_if_old()
+        generation = pipeline.generation
+        is_replica = await pipeline.check_role()
         self._layout.reads_jobs = time.monotonic() >= self._unread_until
-        replies = await self._redis.run(*self._watch, *(("LLEN", key) for key in self._lists))
-        was_written = replies[1] is None if self._watch else self._was_list_reported
-        self._was_list_reported = False
-        lengths = dict(zip(self._lists, map(int, replies[len(self._watch) :]), strict=True))
+        lengths, was_written = await self._read_lists()
         jobs = await self._layout.count(lengths, time.time())
         last, self._last = self._last, _Snapshot(lengths, await self._ends(lengths), jobs.held)
         has_moved = last is not None and self._last.has_moved_since(last, was_written=was_written)
         running = None if jobs.running is None else jobs.running + min(jobs.for_later, 1)
+        self._generation = generation
         return Count(jobs.waiting, running, has_moved, is_replica)
 
     async def _ends(self, lengths: dict[str, int]) -> dict[str, tuple[int, int]]:
         keys = [key for key, length in lengths.items() if length and self._layout.reads_jobs]
-        jobs = iter(await self._redis.run(*(("LINDEX", key, end) for key in keys for end in (0, -1))))
+        jobs = iter(await self._run(*(("LINDEX", key, end) for key in keys for end in (0, -1))))
         return {key: (hash(next(jobs)), hash(next(jobs))) for key in keys}
 
-    def _note_change(self, keys: list[bytes]) -> None:
-        changed = {key.decode(errors="replace") for key in keys}
-        self._was_list_reported |= not changed.isdisjoint(self._lists)
-        if not changed.isdisjoint(self._layout.entrances()):
+    def note_change(self, keys: set[str]) -> None:
+        self._was_list_reported |= not keys.isdisjoint(self._lists)
+        if not (self._has_failed or keys.isdisjoint(self._entrances)):
+            self._on_change()
+
+    def note_gap(self, generation: int) -> None:
+        if self._generation not in {None, generation}:
+            self._generation = None
             self._on_change()

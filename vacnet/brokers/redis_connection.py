@@ -12,7 +12,6 @@ from redis import exceptions
 from redis.asyncio.connection import Connection
 
 from vacnet.brokers.connections import WRONG_PASSWORD, Link
-from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
 Command = tuple[str | bytes | float, ...]
@@ -62,27 +61,40 @@ def refusal(error: exceptions.RedisError) -> Problem | None:
 class RedisConnection(Connection):
     """redis-py's connection on our own socket. The caller limits the time."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: Link, database: int) -> None:
         server = link.server
         super().__init__(
-            db=int(server.database),
+            db=database,
             username=server.user or None,
             password=server.password or None,
             socket_timeout=None,
             driver_info=None,
         )
-        self._link = link
-        self._refused: set[str] = set()
+        self.link = link
         self._listener: asyncio.Task[None] | None = None
 
     async def _connect(self) -> None:
-        self._reader, self._writer = await self._link.open()
+        self._reader, self._writer = await self.link.open()
+
+    def abort(self) -> None:
+        """Close the connection at once, for good."""
+        if self._listener:
+            self._listener.cancel()
+        self.link.abort()
+        self._reader = self._writer = None
 
     async def run(self, *commands: Command) -> list[Any]:
         """Send commands together, and return their replies; raises the first error among them."""
+        await self.send(*commands)
+        return await self.receive(len(commands))
+
+    async def send(self, *commands: Command) -> None:
         if commands:
             await self.send_packed_command(self.pack_commands(commands))
-        replies = [await self._reply() for _ in commands]
+
+    async def receive(self, count: int) -> list[Any]:
+        """Read so many replies; raises the first error among them."""
+        replies = [await self._reply() for _ in range(count)]
         if error := next((one for one in replies if isinstance(one, exceptions.ResponseError)), None):
             raise error
         return replies
@@ -93,37 +105,6 @@ class RedisConnection(Connection):
         except exceptions.ResponseError as error:
             return error
 
-    async def allows(self, *commands: Command) -> bool:
-        """Run commands that the server may lack or forbid."""
-        try:
-            await self.run(*commands)
-        except exceptions.ResponseError:
-            return False
-        return True
-
-    async def check_role(self) -> bool:
-        """Return whether the server is known to be a replica; raises `UnavailableError` for a stale one."""
-        hello = await self._ask_if_allowed("HELLO")  # unlike ROLE, it needs no administrator's rights
-        role = hello.get(b"role") if isinstance(hello, dict) else None
-        if role == b"master":
-            return False
-        match await self._ask_if_allowed("ROLE"):
-            case [b"slave" | b"replica", _host, _port, b"connected", *_]:
-                return True
-            case [b"slave" | b"replica", *_]:
-                text = "the server is a replica that is not in sync with its master"
-                raise UnavailableError(
-                    "queue.stale-replica", text, "point url or its host name to the master"
-                )
-        return role == b"replica"
-
-    async def _ask_if_allowed(self, command: str) -> object:
-        if command not in self._refused:
-            with suppress(exceptions.ResponseError):
-                return (await self.run((command,)))[0]
-            self._refused.add(command)
-        return None
-
     async def track(self, on_change: Callable[[list[bytes]], None]) -> None:
         """Have the server report changed keys, if it can and will. It does so once after each read."""
 
@@ -133,17 +114,18 @@ class RedisConnection(Connection):
 
         if set_handler := getattr(self._parser, "set_invalidation_push_handler", None):  # not before RESP3
             set_handler(changed)
-            await self.allows(("CLIENT", "TRACKING", "ON"))
+            with suppress(exceptions.ResponseError):
+                await self.run(("CLIENT", "TRACKING", "ON"))
 
-    def start_listening(self) -> None:
+    def start_listening(self, on_loss: Callable[[], None]) -> None:
         """Take the server's reports until `stop_listening`."""
-        self._listener = asyncio.create_task(self._listen())
+        self._listener = asyncio.create_task(self._listen(on_loss))
 
-    async def _listen(self) -> None:
+    async def _listen(self, on_loss: Callable[[], None]) -> None:
         with suppress(Exception):  # the next question connects again, and says what is wrong
             while True:
                 await self.read_response(push_request=True, disconnect_on_error=False)
-        await self.disconnect(nowait=True)
+        on_loss()
 
     async def stop_listening(self) -> None:
         listener, self._listener = self._listener, None

@@ -244,6 +244,9 @@ class Rq(Layout):
         return self._keys("queue:{}")
 
     async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
+        others = self._keys("scheduled:{}", "wip:{}", "queue:{}:intermediate", "suspended")
+        if not any(lengths.values()) and await self._run(("EXISTS", *others)) == [0]:
+            return Jobs(0, 0)  # with one command instead of four
         due, started, taken, suspended = await self._for_each(
             ("ZCOUNT", "scheduled:{}", 0, now),
             ("ZCOUNT", "wip:{}", 0, "+inf"),

@@ -56,7 +56,7 @@ async def _search_redis(
     queue: Queue, server: Server, ca_file: str, known: Collection[Queue]
 ) -> set[QueueName]:
     link = await HangSafeReader().run(_CERTIFICATES, partial(Link, server, ca_file))
-    redis = RedisConnection(link)
+    redis = RedisConnection(link, int(server.database))
     layout = LAYOUTS[queue.kind](queue, redis.run)
     usual = LAYOUTS[queue.kind](replace(queue, name=USUAL_NAMES), redis.run).lists()
     counted = {key for one in known for key in LAYOUTS[one.kind](one, redis.run).lists()}
@@ -69,8 +69,7 @@ async def _search_redis(
                 if await redis.run(("LLEN", key)) != [0] and (name := await layout.queue_at(key)):
                     found.add(name)
     finally:
-        link.abort()
-        await redis.disconnect(nowait=True)
+        redis.abort()
     return found
 
 

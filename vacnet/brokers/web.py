@@ -11,7 +11,7 @@ import msgspec
 from jmespath.exceptions import JMESPathError
 
 from vacnet.brokers.connections import WRONG_PASSWORD
-from vacnet.brokers.counts import Count, parse_number
+from vacnet.brokers.counts import Client, Count, parse_number
 from vacnet.config.queue import Queue, Server
 from vacnet.config.values import RefusedError
 from vacnet.fetch import http
@@ -87,10 +87,8 @@ class _Path:
         raise UnavailableError("queue.no-number", f"{self._key} finds {what} in the response", remedy)
 
 
-class WebClient:
+class WebClient(Client):
     """A `Client` for the kind `http`."""
-
-    awaits_management = False
 
     def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
         if queue.token and "@" in urlsplit(server.url).netloc:

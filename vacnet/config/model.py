@@ -98,7 +98,7 @@ _LIMIT = integer(0, 1_000_000)
 
 def jobs_at_once(jobs_per_processor: float, processors: int) -> int:
     """Return how many jobs a machine runs at once, which is at least one."""
-    return max(1, int(round(jobs_per_processor * processors, 6)))
+    return max(1, int(round(jobs_per_processor * processors, 6))) if jobs_per_processor else 1
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):

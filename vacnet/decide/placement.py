@@ -18,7 +18,7 @@ from __future__ import annotations
 import math
 import operator
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from random import Random
 
 import msgspec
@@ -134,10 +134,11 @@ def needs(target: Target) -> tuple[int, int, int, int]:
     return least, target.memory_bytes_per_processor * least, target.disk_gb_per_processor * least, target.gpus
 
 
-def is_large(target: Target, others: Iterable[Target]) -> bool:
-    """Return whether another target has smaller machines, which could keep taking the room of this one."""
-    rivals = [needs(other) for other in others if other.target_share > 0 and other.name != target.name]
-    return any(need > less for rival in rivals for need, less in zip(needs(target), rival, strict=True))
+def large_targets(targets: Collection[Target]) -> tuple[str, ...]:
+    """Return the names of those whose room the smaller machines of another could keep taking."""
+    rivals = [needs(one) for one in targets if one.target_share > 0]
+    least = [min(amounts) for amounts in zip(*rivals, strict=True)]
+    return tuple(one.name for one in targets if any(map(operator.gt, needs(one), least)))
 
 
 def fits(target: Target, free: Resources) -> int:

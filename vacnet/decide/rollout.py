@@ -9,7 +9,7 @@ from collections.abc import Collection
 
 import msgspec
 
-from vacnet.gossip.rows import Rollout
+from vacnet.gossip.rows import NO_ROLLOUT, Rollout
 
 LASTING_SECONDS = 120.0
 """A worker of this age is sound. Many give up after a minute of retries."""
@@ -34,6 +34,8 @@ class Replacement(msgspec.Struct, frozen=True):
     has_lasted: bool = False
 
     def plus(self, rows: Collection[Rollout]) -> Replacement:
+        if all(row == NO_ROLLOUT for row in rows):  # each decision adds up those of all targets
+            return self
         return Replacement(
             outdated=self.outdated + sum([row.outdated for row in rows]),
             outdated_serving=self.outdated_serving + sum(map(_outdated_serving, rows)),

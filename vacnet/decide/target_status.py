@@ -154,6 +154,11 @@ class TargetTotals:
         if before is not None and _has_same_counts(before, report):
             self.reports[report.factory] = report
             return
+        if before is not None and _only_repeats_answer(before, report):
+            del self.reports[report.factory]  # the newest row comes last, as below
+            self.reports[report.factory] = report
+            self.maxima = Maxima(*map(_greater, self.maxima, _maxima((report,))))
+            return
         self.drop(report.factory, replacement=report)
         if report.row.gone:
             return
@@ -297,6 +302,19 @@ def _has_same_counts(before: TargetReport, report: TargetReport) -> bool:
     return not row.jobs_set_aside and replace(before, row=replace(was, window=row.window)) == report
 
 
+def _only_repeats_answer(before: TargetReport, report: TargetReport) -> bool:
+    """Return whether a new row only has a later poll with the same counts, as each idle queue's has."""
+    was, row = before.row, report.row
+    if (
+        was.waiting_at is None
+        or row.waiting_at is None
+        or row.waiting_at - row.asking_seconds < was.waiting_at
+    ):
+        return False
+    repeated = replace(was, waiting_at=row.waiting_at, asking_seconds=row.asking_seconds)
+    return _has_same_counts(replace(before, row=repeated), report)
+
+
 def _is_replacing(report: TargetReport) -> bool:
     return report.row.rollout is not NO_ROLLOUT and report.live and is_under_way(report.row.rollout)
 
@@ -424,8 +442,8 @@ def status_from_totals(
         state=state,
         available=(0 if state is WindowState.BACK_OFF else tickets_available(totals.sums.proofs, gain)),
         taken=totals.tickets_taken(),
-        claims=_claims(totals.claims.values(), target, now),
-        reservations=_reservations(totals.reservations.values(), now),
+        claims=_claims(totals.claims.values(), target, now) if totals.claims else (),
+        reservations=_reservations(totals.reservations.values(), now) if totals.reservations else (),
         candidates=totals.candidates,
         proof_at=None if proof_at == NEVER else proof_at,
         proof_started_at=None if proof_started_at == NEVER else proof_started_at,

@@ -13,6 +13,7 @@ SIGTERM and SIGINT stop the factory; its machines keep running, unless the host 
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import signal
 import sys
@@ -304,6 +305,8 @@ async def _run(factory: Factory, places: Places, opened: OpenedRecord, *, at_shu
         read_keys()
         read_peers()
         await factory.serve()
+        gc.collect()
+        gc.freeze()  # polling many queues causes full collections, which would scan all modules each time
 
     reloader = Reloader(
         {

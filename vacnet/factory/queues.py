@@ -13,12 +13,12 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from vacnet.agent.events import AskQueue, QueueAnswered, QueueChanged
+from vacnet.agent.events import AskQueue, QueueAnswered, QueueChanged, QueueEvent, QueueNews
+from vacnet.agent.queues.asking import RETRY_SECONDS
 from vacnet.api.conditions import TargetProblem, Topic
 from vacnet.brokers.command import JobCounter
 from vacnet.brokers.counter import QueueCounter
 from vacnet.brokers.counts import Count
-from vacnet.config.model import Target
 from vacnet.config.queue import Queue
 from vacnet.config.sections import FetchSettings
 from vacnet.factory.health.warnings import Warnings
@@ -27,6 +27,7 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
 CHECK_SECONDS = 5.0
+GATHER_SECONDS = 0.002
 KEEP_PERIODS = 3
 """A connection is kept for this many times `work_seconds` after a question."""
 QUIET_SECONDS = 600.0
@@ -59,11 +60,11 @@ class QueueAsker:
         self,
         sources: Callable[[], Mapping[str, Queue | str]],
         fetch: Callable[[], FetchSettings],
-        tell: Callable[[QueueAnswered | QueueChanged], None],
+        tell: Callable[[QueueNews], None],
         warnings: Warnings,
         clock: Callable[[], float] = boot_seconds,
     ) -> None:
-        """Pass each result to `tell`. `sources` returns the queues and commands in use, by target."""
+        """Pass the results to `tell`. `sources` returns the queues and commands in use, by target."""
         self.failure_counts: Counter[str] = Counter()
         self._sources = sources
         self._fetch = fetch
@@ -71,6 +72,7 @@ class QueueAsker:
         self._warnings = warnings
         self._clock = clock
         self._asked: asyncio.Queue[AskQueue] = asyncio.Queue()
+        self._news: asyncio.Queue[QueueEvent] = asyncio.Queue()
         self._counters: dict[str, JobCounter] = {}
         self._connections: dict[str, _Connection] = {}
         self._failures: dict[str, _Failure] = {}
@@ -83,42 +85,64 @@ class QueueAsker:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._review_regularly())
+                tasks.create_task(self._deliver_news())
                 while True:
-                    tasks.create_task(self._answer_for((await self._asked.get()).target))
+                    tasks.create_task(self._answer_for(await self._asked.get()))
         finally:
             await self._disconnect(math.inf)
 
-    async def _count(self, target: Target) -> Count:
-        name = target.name
+    async def _count(self, asked: AskQueue) -> Count:
+        target, name = asked.target, asked.target.name
         if target.queue is None:
             return await self._counters.setdefault(name, JobCounter()).count(target.work_command)
         if name not in self._connections:
-            self._connections[name] = _Connection(QueueCounter(lambda: self._tell(QueueChanged(name))))
+            self._connections[name] = _Connection(QueueCounter(lambda: self._announce(name)))
         connection = self._connections[name]
         connection.needed_until = math.inf
+        seconds: float = KEEP_PERIODS * target.work_seconds
         try:
-            return await connection.counter.count(target, target.queue, self._fetch().ca_file)
+            return await connection.counter.count(
+                target, target.queue, self._fetch().ca_file, may_share=not asked.has_workers
+            )
+        except UnavailableError:
+            seconds += RETRY_SECONDS  # it tells when the broker is back
+            raise
         finally:
-            connection.needed_until = self._clock() + KEEP_PERIODS * target.work_seconds
+            connection.needed_until = self._clock() + seconds
+
+    def _announce(self, name: str) -> None:
+        failure = self._failures.get(name)
+        self._news.put_nowait(
+            QueueChanged(name, is_back=failure is not None and failure.works_since == math.inf)
+        )
 
     async def _disconnect(self, now: float) -> None:
         """Close the connections that are no longer needed, usually because another factory asks."""
         names = [name for name, one in self._connections.items() if one.needed_until <= now]
         await asyncio.gather(*(self._connections.pop(name).counter.close() for name in names))
 
-    async def _answer_for(self, target: Target) -> None:
+    async def _answer_for(self, asked: AskQueue) -> None:
+        target = asked.target
         name, source = target.name, target.queue or target.work_command
         answer = QueueAnswered(name, None)
         try:
-            count = await self._count(target)
+            count = await self._count(asked)
         except UnavailableError as error:
             self._note_failure(name, source, _of_target(name, error.problem))
         else:
             answer = QueueAnswered(name, count.waiting, count.running, count.has_moved)
             if failure := self._failures.get(name):
                 failure.works_since = min(failure.works_since, self._clock())
-        self._review()
-        self._tell(answer)
+        self._news.put_nowait(answer)
+
+    async def _deliver_news(self) -> None:
+        """Pass on together what came together, because warnings and decisions deal with all targets."""
+        while True:
+            news = [await self._news.get()]
+            await asyncio.sleep(GATHER_SECONDS)
+            news += (self._news.get_nowait() for _ in range(self._news.qsize()))
+            self._review()
+            self._tell(QueueNews(tuple(news)))
 
     def _note_failure(self, name: str, source: Queue | str, problem: Problem) -> None:
         self.failure_counts[name] += 1

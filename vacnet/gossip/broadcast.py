@@ -54,13 +54,20 @@ def compare_target_rows(before: TargetRow | None, after: TargetRow, owner: str, 
     """Compare two rows of a target; `owner` is the factory that writes them."""
     if is_urgent(before, after, owner):
         return ChangeSize.URGENT
-    if before is None:
+    if before is None or _is_later_answer(before, after):
         return ChangeSize.MAJOR
     old, new = (codec.target_to_wire(row, 1, now) for row in (before, after))
     if _is_same(old, new):
         return ChangeSize.NONE
     is_copy = after.window.opener != owner and _is_same(replace(old, window=new.window), new)
     return ChangeSize.MINOR if is_copy else ChangeSize.MAJOR
+
+
+def _is_later_answer(before: TargetRow, after: TargetRow) -> bool:
+    """Recognize the most frequent change without encoding both rows, with a margin for their rounding."""
+    if before.waiting_at is None or after.waiting_at is None:
+        return False
+    return after.waiting_at > before.waiting_at + 2 * constants.SAME_TIME_SECONDS
 
 
 def is_urgent(before: TargetRow | None, after: TargetRow, owner: str) -> bool:
@@ -90,6 +97,10 @@ def is_same_answer(before: TargetRow | None, after: TargetRow, now: float) -> bo
     if before is None or before.waiting_at is None or before.waiting_at == after.waiting_at:
         return False
     repeated = replace(before, waiting_at=after.waiting_at, asking_seconds=after.asking_seconds)
+    has_same_window = abs(before.window.opened_at - after.window.opened_at) < constants.SAME_TIME_SECONDS / 2
+    window = replace(before.window, opened_at=after.window.opened_at)
+    if has_same_window and replace(repeated, window=window) == after:  # much cheaper than encoding both
+        return True
     return _is_same(codec.target_to_wire(repeated, 1, now), codec.target_to_wire(after, 1, now))
 
 

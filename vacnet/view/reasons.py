@@ -30,7 +30,8 @@ from vacnet.view.reserve import explain_reserve
 def explain_decision(scheduler: Scheduler, decision: Decision) -> Decision:
     """Return the scheduler's last decision with an explanation for each target."""
     targets = (explain_target(scheduler, target, decision.at) for target in scheduler.targets.values())
-    return replace(decision, reasons=(*explain_vetoes(scheduler.host), *filter(None, targets)))
+    with scheduler.capacity.same_occupants():
+        return replace(decision, reasons=(*explain_vetoes(scheduler.host), *filter(None, targets)))
 
 
 def explain_target(scheduler: Scheduler, target: ScheduledTarget, now: float) -> Reason | None:

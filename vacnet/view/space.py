@@ -205,7 +205,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         state, words = self._state(target)
         reason = explain_target(self.scheduler, target, self.now)
         here = f"; here: {reason.words}" if reason and _nobody_can_probe(target, state) else ""
-        share = _fraction(self._share(target), map(self._share, self.scheduler.targets.values()))
+        share = _fraction(self._shares[name], self._shares.values())
         return TargetState(
             name=name,
             model=definition.machine_model.value,
@@ -285,6 +285,10 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
                 if name in processors:
                     processors[name] += row.processors_running + row.processors_starting
         return processors
+
+    @cached_property
+    def _shares(self) -> dict[str, float]:
+        return {name: self._share(one) for name, one in self.scheduler.targets.items()}
 
     @cached_property
     def _shares_now(self) -> dict[str, float]:

@@ -84,7 +84,7 @@ def why_idle(agent: Agent, now: float) -> Iterator[Problem]:
         )
     whole, startable = agent.scheduler.capacity.whole(), startable_targets(agent)
     targets = [one.definition for name, one in agent.scheduler.targets.items() if name in startable]
-    too_large = [why_too_large(target, whole) for target in targets if target.target_share > 0]
+    too_large = (why_too_large(target, whole) for target in targets if target.target_share > 0)
     facts = agent.host.facts
     unfit = [
         facts.why_blocked(Rule.CLOUD_UNFIT, target.name) for target in targets if target.target_share > 0
@@ -92,10 +92,11 @@ def why_idle(agent: Agent, now: float) -> Iterator[Problem]:
     waits_for_quota = facts.blocked.get(Rule.QUOTA_USED_UP) or facts.blocked.get(Rule.QUOTA_UNKNOWN)
     if unfit and all(unfit):
         yield Problem("idle.unfit", f"nothing starts here, because no target fits the project: {unfit[0]}")
-    elif too_large and all(too_large) and not waits_for_quota:  # then the host only seems small
+    # While it waits for quota, the host only seems small.
+    elif (first := next(too_large, "")) and all(too_large) and not waits_for_quota:
         yield Problem(
             "idle.too-small",
-            f"nothing starts here, because no target's machines fit: {too_large[0]}",
+            f"nothing starts here, because no target's machines fit: {first}",
             "raise this host's limits in [factory], or give it a target with smaller machines",
         )
 

@@ -24,9 +24,9 @@ from vacnet.decide.placement import (
     fits,
     frees_gradually,
     has_time,
-    is_large,
     keep_seconds,
     keeps_reservation,
+    large_targets,
     machines_that_fit,
     patience_seconds,
     place,
@@ -286,8 +286,8 @@ def test_room_comes_bit_by_bit_only_if_machines_that_take_less_have_it(
 )
 def test_a_target_is_large_beside_one_that_needs_less(more: dict[str, int], large: bool) -> None:  # noqa: FBT001
     target = Target(name="t", target_share=1.0, **more)  # type: ignore[arg-type]
-    assert is_large(target, (target, SMALL)) is large
-    assert not is_large(target, (target, Target(name="unused")))
+    assert (target.name in large_targets((target, SMALL))) is large
+    assert target.name not in large_targets((target, Target(name="unused")))
 
 
 # --- by rows ------------------------------------------------------------------------------------------------

@@ -27,7 +27,7 @@ class Queue:
         self.now += after
         self.file.write_text(printed)
         self.asker.ask(AskQueue(Target(name=name, work_command=self.commands[name])))
-        answer = await self.answers.get()
+        (answer,) = (await self.answers.get()).events
         assert answer.target == name
         return answer.waiting
 

@@ -82,9 +82,7 @@ class Host:
     async def look(self, seconds=0.125):
         self.stage.clock.boot += seconds
         targets = self.revisions.targets
-        await eventually(
-            lambda: all(one.files.looked_at == self.stage.clock.boot for one in targets.values())
-        )
+        await eventually(lambda: all(one.checked_at == self.stage.clock.boot for one in targets.values()))
 
     async def settle(self):
         await self.look()

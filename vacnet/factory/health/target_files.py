@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 
 from vacnet.agent.agent import Agent
@@ -22,6 +23,8 @@ from vacnet.machines.spec import Sources
 from vacnet.problems import Problem, ProblemError
 
 CHECK_SECONDS = 5.0
+RECHECKED_MAX = 20
+"""Targets that had all their files take turns, so many in each round. A start checks them anyway."""
 
 
 async def watch_target_files(
@@ -36,12 +39,17 @@ async def watch_target_files(
 async def _report_missing(agent: Agent, sources: Sources, host: HostMonitor) -> None:
     """Check the targets with a count. The others start machines to look for work, and so find out anyway."""
     files = HangSafeReader()
+    complete: dict[str, Target] = {}  # the one that was checked longest ago comes first
     while True:
         targets = (one.definition for one in agent.scheduler.targets.values() if one.offered)
         # A prolog may create what is missing.
-        checked = [target for target in targets if target.has_count and not target.prolog_command]
+        counted = {one.name: one for one in targets if one.has_count and not one.prolog_command}
+        not_due = islice(complete.items(), RECHECKED_MAX, None)
+        complete = {name: target for name, target in not_due if counted.get(name) == target}
+        checked = [target for name, target in counted.items() if name not in complete]
         found = await asyncio.gather(*(_find_missing(target, sources, files) for target in checked))
         missing = {target.name: problem for target, problem in zip(checked, found, strict=True) if problem}
+        complete |= {target.name: target for target in checked if target.name not in missing}
         host.set_blocked({Rule.FILES_AWAY: missing})
         await tick(CHECK_SECONDS)
 

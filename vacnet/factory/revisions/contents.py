@@ -89,6 +89,15 @@ class ContentsReader:
             self._last = Contents(files, _digest_of_all(list(files.values())), _digest_of_all(shared))
         return self._last
 
+    def still_has(self, contents: Contents) -> bool:
+        """Return whether `read` would return these contents again. Another thread may be reading."""
+        twin = ContentsReader(self._sources)
+        twin._last, twin._known = contents, self._known
+        try:
+            return twin.read() is contents
+        except UnreadableError:
+            return False
+
     def _read_files(self) -> dict[str, File]:
         files: dict[str, File] = {}
         self.changed_wall = 0.0

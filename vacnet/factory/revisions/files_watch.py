@@ -1,6 +1,7 @@
 """Notices edits of a target's files, and waits until they are over.
 
-It polls, because that works on every file system. Large trees are read less often.
+It polls, because that works on every file system. Large trees are read less often. Small ones at rest are
+all checked in one `sweep`, because a timer and a thread for each of hundreds would keep the factory busy.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from vacnet.config.text import clean
 from vacnet.drivers.base import HangSafeReader
@@ -25,6 +26,9 @@ QUIET_SECONDS = 3.0
 """Files that have not changed for so long count as copied. Settings that came with them are read by then."""
 RESTLESS_SECONDS = 60.0
 """Files that change for longer are probably written by a program."""
+SWEPT_FILES_MAX = 50
+SWEEP_SECONDS = 2.0
+"""If a sweep takes longer, each watch looks by itself, so that a file system that hangs delays no other."""
 
 
 class FilesWatch:
@@ -36,6 +40,9 @@ class FilesWatch:
         self._place = ", ".join(one.path for one in sources.places)
         self._looked = looked
         self._hurry = asyncio.Event()
+        self._disturbed = asyncio.Event()
+        self.is_resting = False
+        """Whether it leaves the polling to `sweep`."""
         self._hurried_at = boot_seconds()
         self._error: Problem | None = None
         self._quiet_at = boot_seconds()
@@ -72,6 +79,22 @@ class FilesWatch:
         """Read the files at once, because they may have changed together with the settings."""
         self._hurried_at = boot_seconds()
         self._hurry.set()
+        self.disturb()
+
+    def disturb(self) -> None:
+        """End its rest."""
+        self.is_resting = False
+        self._disturbed.set()
+
+    def is_unchanged(self) -> bool:
+        """Return whether the files still have `contents`; blocks."""
+        return self._reader.still_has(self.contents)
+
+    def confirm(self, now: float) -> None:
+        """Count a sweep that began at this time and found no change as a look."""
+        if self.is_resting and now >= self.looked_at:
+            self.looked_at = self._quiet_at = now
+            self._looked()
 
     async def run(self) -> None:
         self._hurry.set()
@@ -80,8 +103,17 @@ class FilesWatch:
             self._hurry.clear()
             await self.look(began)
             self._looked()
+            if self._may_rest():
+                self.is_resting = True
+                self._disturbed.clear()
+                await self._disturbed.wait()
+                continue
             pause = min(PAUSE_SECONDS_MAX, PAUSE_FACTOR * (boot_seconds() - began)) if self.is_quiet else 0.0
             await self._pause(max(POLL_SECONDS, pause - pause % POLL_SECONDS))
+
+    def _may_rest(self) -> bool:
+        is_small = len(self.contents.files) <= SWEPT_FILES_MAX
+        return is_small and self.is_quiet and self.is_readable and not self._hurry.is_set()
 
     async def _pause(self, seconds: float) -> None:
         waits = asyncio.ensure_future(tick(seconds)), asyncio.ensure_future(self._hurry.wait())
@@ -121,3 +153,26 @@ class FilesWatch:
             contents.files[path].changed_wall if path in contents.files else 0.0 for path in self.changed
         )
         self.changed_at = min(now, max(self.looked_at, ended.at(min(stamps, default=0.0))))
+
+
+async def sweep(watches: Callable[[], Iterable[FilesWatch]]) -> None:
+    """Poll the files of all watches that rest, for ever, and disturb those whose files may have changed."""
+    threads = HangSafeReader()
+    while True:
+        await tick(POLL_SECONDS)
+        if resting := [watch for watch in watches() if watch.is_resting]:
+            await _sweep_once(resting, threads)
+
+
+async def _sweep_once(watches: list[FilesWatch], threads: HangSafeReader) -> None:
+    began = boot_seconds()
+    try:
+        async with asyncio.timeout(SWEEP_SECONDS):
+            unchanged = await threads.run("files", lambda: set(filter(FilesWatch.is_unchanged, watches)))
+    except (ProblemError, TimeoutError):
+        unchanged = set()
+    for watch in watches:
+        if watch in unchanged:
+            watch.confirm(began)
+        else:
+            watch.disturb()

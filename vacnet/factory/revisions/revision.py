@@ -48,6 +48,8 @@ class TargetRevision(msgspec.Struct):
     files: FilesWatch
     revised_at: float = -math.inf
     """Machines that were created since then have the present revision."""
+    checked_at: float = -math.inf
+    """When the last look at the files began that `advance` has taken in."""
     _wanted: tuple[bytes, int] = (b"", 0)
     """The options and the restart that the next revision has."""
     _wanted_at: float = -math.inf
@@ -84,6 +86,7 @@ class TargetRevision(msgspec.Struct):
     def advance(self) -> Change | None:
         """Take in what the files' watch has seen; return an edit that is over."""
         saved, watch = self.saved, self.files
+        self.checked_at = watch.looked_at
         files = self._keyed(watch.contents.digest) if watch.contents.digest else saved.files
         if not saved.first_files:
             saved.first_files = saved.files = files

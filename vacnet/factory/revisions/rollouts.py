@@ -72,7 +72,7 @@ class Rollouts(msgspec.Struct):
             target=name,
             restarts=revision.saved.restarts_ordered,
             is_settled=revision.is_settled and (stopped is not None or not row.stopped),
-            checked_ago=_ago(revision.files.looked_at, now),
+            checked_ago=_ago(revision.checked_at, now),
             revised_ago=_ago(revision.revised_at, now),
             outdated=row.outdated,
             on_trial=row.on_trial,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 
 import msgspec
@@ -17,7 +17,7 @@ from vacnet.config.model import Target
 from vacnet.config.site import Settings
 from vacnet.config.text import clean
 from vacnet.factory.host import boot_seconds
-from vacnet.factory.revisions.files_watch import FilesWatch
+from vacnet.factory.revisions.files_watch import FilesWatch, sweep
 from vacnet.factory.revisions.revision import Change, Saved, TargetRevision
 from vacnet.factory.revisions.sources import Sources, credentials_of, in_force, options_digest, sources_of
 from vacnet.machines.machine import Machine
@@ -57,6 +57,9 @@ class Revisions(msgspec.Struct):
     _watches: dict[Sources, FilesWatch] = {}
     _watches_changed: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
     _shared: dict[str, bytes] = {}
+    _looked: set[FilesWatch] = set()
+    """The watches that have looked since the last review."""
+    _has_looked: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
 
     async def load(self) -> None:
         with suppress(msgspec.DecodeError):  # there is none yet
@@ -84,7 +87,7 @@ class Revisions(msgspec.Struct):
         self._save()
 
     def _new_watch(self, sources: Sources) -> FilesWatch:
-        watch: FilesWatch = FilesWatch(sources, lambda: self._looked(watch))
+        watch: FilesWatch = FilesWatch(sources, lambda: self._note_look(watch))
         return watch
 
     def definition(self, target: str) -> Target:
@@ -126,6 +129,8 @@ class Revisions(msgspec.Struct):
         """Watch the files of all targets, for ever. A file system that hangs delays only its targets."""
         running: dict[FilesWatch, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._review_looks())
+            tasks.create_task(sweep(self._current_watches))
             while True:
                 self._watches_changed.clear()
                 self._revise_older_machines()
@@ -135,20 +140,36 @@ class Revisions(msgspec.Struct):
                     running[watch] = tasks.create_task(watch.run())
                 await self._watches_changed.wait()
 
-    def _looked(self, watch: FilesWatch) -> None:
-        has_changed = False
+    def _current_watches(self) -> Iterable[FilesWatch]:
+        return self._watches.values()
+
+    def _note_look(self, watch: FilesWatch) -> None:
+        self._looked.add(watch)
+        self._has_looked.set()
+
+    async def _review_looks(self) -> None:
+        while True:
+            await self._has_looked.wait()
+            self._has_looked.clear()
+            self._review()
+
+    def _review(self) -> None:
+        """Take in all looks that came together: saving and `changed` deal with all targets each time."""
+        looked, self._looked = self._looked, set()
+        has_changed = must_save = False
         for name, target in self.targets.items():
-            if target.files is not watch:
+            if (watch := target.files) not in looked:
                 continue
             before = target.saved.files
             if change := target.advance():
                 self._revise_machines(name, change)
                 self._log(name, change)
-            if target.saved.files != before or change:
-                self._save()
+            must_save |= target.saved.files != before or change is not None
             if watch.is_quiet and self._shared.get(name, b"") != watch.contents.shared_digest:
                 self._shared[name], has_changed = watch.contents.shared_digest, True
             has_changed |= change is not None
+        if must_save:
+            self._save()
         if has_changed:
             self.changed()
         self._revise_older_machines()

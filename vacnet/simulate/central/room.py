@@ -40,7 +40,7 @@ def keep_room(ledger: Ledger, target: Target) -> bool:
 def _possible_rooms(ledger: Ledger, target: Target) -> Iterator[Room]:
     """Yield the room that each host could make, emptiest host first."""
     targets, now = ledger.targets.values(), ledger.clock.now
-    is_large = placement.is_large(target, targets)
+    is_large = target.name in placement.large_targets(targets)
     may_ask = any(
         one.yield_seconds and ledger.usage[one.name].machines for one in targets if one is not target
     )

@@ -1,0 +1,181 @@
+"""Queues without workers share one connection to a real Redis."""
+
+import asyncio
+import re
+import signal
+
+import pytest
+
+from tests.integration.queues.asking import Asker
+from tests.integration.queues.brokers import PASSWORD, Redis
+from vacnet.brokers.connections import BYTES_MAX
+from vacnet.brokers.counts import Count
+
+pytestmark = pytest.mark.engine("redis")
+MANY = 30
+
+
+@pytest.fixture
+def redis(site):
+    return Redis(site)
+
+
+class SharingAsker(Asker):
+    may_share = True
+
+    async def count(self):
+        return await self.counter.count(self.target, self.target.queue, may_share=self.may_share)
+
+
+@pytest.fixture
+async def queue(redis):
+    made = []
+
+    def make(name, kind="list", url=redis.url):
+        made.append(SharingAsker({"kind": kind, "url": url, "name": name}))
+        return made[-1]
+
+    yield make
+    for one in made:
+        await one.counter.close()
+
+
+async def count_all(*queues):
+    return await asyncio.gather(*(one.count() for one in queues))
+
+
+def connections(redis):
+    return len(redis.run("client", "list").splitlines()) - 1
+
+
+def statistic(redis, name):
+    return int(re.search(rf"{name}:(\d+)", redis.run("info", "stats"))[1])
+
+
+def reader_url(redis, keys):
+    redis.run("acl", "setuser", "reader", "on", f">{PASSWORD}", keys, "+@read", "+@connection")
+    return redis.url.replace("//", "//reader")
+
+
+def test_a_factory_polls_many_queues_on_one_connection(site, redis):
+    target = '[targets.q{0}]\ntarget_share = 1\ncommand = "/bin/sleep 600"\nwork_seconds = 3600\n'
+    target += 'queue = {{ kind = "rq", url = "{1}", name = "q{0}" }}\n'
+    site.start("".join(target.format(number, redis.url) for number in range(MANY)))
+    site.wait(lambda: all(one.waiting == 0 for one in site.factories[0].space().targets), "all are counted")
+    assert connections(redis) == 1
+    redis.stop()
+    redis.start()
+    redis.run("lpush", "rq:queue:q7", "job")
+    site.wait(lambda: site.machines("q7"), "a worker starts long before the next poll")
+
+
+@pytest.mark.parametrize(("kind", "commands_each"), [("celery", 1), ("rq", 2)])
+async def test_an_empty_queue_costs_few_commands_and_no_round_trip(queue, redis, kind, commands_each):
+    queues = [queue(f"q{number}", kind) for number in range(MANY)]
+    await count_all(*queues)
+    redis.run("config", "resetstat")
+    await count_all(*queues)
+    assert statistic(redis, "total_commands_processed") < (commands_each + 1) * MANY
+    assert statistic(redis, "total_reads_processed") < MANY
+
+
+@pytest.mark.parametrize("kind", ["celery", "rq", "dramatiq", "sidekiq", "bullmq"])
+async def test_it_only_reads(queue, redis, kind):
+    assert await queue("jobs", kind, reader_url(redis, "~*") + "/2").count() == Count(0, 0)
+    assert redis.run("acl", "log") == ""
+
+
+async def test_each_database_has_its_own_count(queue, redis):
+    redis.run("-n", "1", "lpush", "jobs", "one")
+    queues = [queue("jobs", url=f"{redis.url}/{number}") for number in (2, 1, 0)]
+    assert await count_all(*queues) == [Count(0), Count(1), Count(0)]
+    assert connections(redis) == 1
+
+
+async def test_a_wrong_password_does_not_get_the_connection_of_another_queue(queue, redis):
+    await queue("one").count()
+    assert await queue("two", url=redis.url.replace("@", "x@")).failure() == "queue.wrong-password"
+
+
+async def test_a_job_with_a_priority_is_announced_only_to_its_queue(queue, redis):
+    one, other = queue("one", "celery"), queue("other", "celery")
+    await count_all(one, other)
+    redis.run("lpush", "one\x06\x163", "job")
+    await one.changed()
+    assert await one.count() == Count(1, 0)
+    assert other.changes.empty()
+
+
+@pytest.mark.parametrize(
+    ("name", "database", "code"),
+    [("q-text", 0, "queue.wrong-type"), ("private", 0, "queue.forbidden"), ("q", 99, "queue.no-database")],
+)
+async def test_a_bad_queue_does_not_disturb_the_others(queue, redis, name, database, code):
+    url = reader_url(redis, "~q*")
+    redis.run("set", "q-text", "text")
+    bad, good = queue(name, url=f"{url}/{database}"), queue("q", url=url)
+    await good.count()
+    failure, count = await asyncio.gather(bad.failure(), good.count())
+    assert failure == code
+    assert count == Count(0)
+    redis.run("lpush", "q", "job")
+    await good.changed()
+
+
+async def test_a_huge_job_does_not_stop_other_queues_from_counting_running_jobs(queue, redis):
+    huge, small = queue("huge", "celery"), queue("small", "celery")
+    await count_all(huge, small)
+    redis.run("eval", f"redis.call('lpush', 'huge', string.rep('x', {BYTES_MAX}))", "0")
+    redis.run("lpush", "small", "job")
+    assert await count_all(huge, small) == [Count(1), Count(1, 0)]
+
+
+async def test_a_queue_that_failed_hears_when_the_server_is_back(queue, redis):
+    jobs = queue("jobs")
+    await jobs.count()
+    redis.stop()
+    assert await jobs.failure() == "queue.unreachable"
+    redis.start()
+    await jobs.changed()
+
+
+async def test_a_job_is_announced_after_a_flush(queue, redis):
+    jobs = queue("jobs")
+    await jobs.count()
+    redis.run("flushall")
+    redis.run("lpush", "jobs", "job")
+    await jobs.changed()
+
+
+async def test_a_job_is_announced_after_another_queue_has_renewed_the_connection(queue, redis, monkeypatch):
+    rare, frequent = queue("rare"), queue("frequent")
+    await count_all(rare, frequent)
+    monkeypatch.setattr("vacnet.brokers.redis_pipeline.RECONNECT_SECONDS", 0)
+    await frequent.count()
+    redis.run("lpush", "rare", "job")
+    await rare.changed()
+
+
+async def test_all_queues_are_counted_again_after_the_server_hung(queue, redis, monkeypatch):
+    queues = queue("one"), queue("two")
+    await count_all(*queues)
+    redis.process.send_signal(signal.SIGSTOP)
+    with monkeypatch.context() as patch:
+        patch.setattr("vacnet.brokers.poller.TIMEOUT_SECONDS", 0.2)
+        assert await asyncio.gather(*(one.failure() for one in queues)) == ["queue.timeout"] * 2
+    redis.process.send_signal(signal.SIGCONT)
+    redis.run("lpush", "two", "job")
+    assert await count_all(*queues) == [Count(0), Count(1)]
+
+
+async def test_a_queue_has_its_own_connection_only_while_it_has_workers(site, queue, redis):
+    busy, idle = queue("busy"), queue("idle")
+    redis.run("lpush", "busy", "job")
+    await count_all(busy, idle)
+    redis.run("rpop", "busy")
+    busy.may_share = False
+    assert await busy.count() == Count(0, has_moved=True)
+    assert connections(redis) == 2
+    busy.may_share = True
+    await busy.count()
+    site.wait(lambda: connections(redis) == 1, "its own connection is closed")

@@ -1,0 +1,84 @@
+"""The work of an agent grows in proportion to its targets. It is counted in lines of Python that run."""
+
+import sys
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from vacnet.agent import events
+from vacnet.agent.agent import Agent
+from vacnet.api.rules import Rule
+from vacnet.config.model import Target
+
+FEW, MANY = 15, 120
+
+
+def make_agent(count):
+    targets = tuple(
+        Target(name=f"q{number}", target_share=1, work_command="/bin/count", idle_seconds=60)
+        for number in range(count)
+    )
+    settings = events.AgentSettings(space="s", factory="f", processors=4, targets=targets)
+    keys = events.KeysChanged((("member", bytes(32)),))
+    return Agent(settings, events.Restored(epoch=1, instance=b"i" * 8), keys, Random(1), 0.0)
+
+
+def answer(agent, waiting, now):
+    answers = (events.QueueAnswered(name, waiting) for name in agent.scheduler.targets)
+    agent.handle(events.QueueNews(tuple(answers)), now)
+
+
+def poll_empty_queues(agent):
+    agent.handle(events.Woke(0), 5.0)
+    answer(agent, 0, 5.1)
+
+
+def find_jobs_everywhere(agent):
+    answer(agent, 1, 2.0)
+
+
+def edit(agent):
+    agent.handle(events.SettingsChanged(agent.settings), 2.0)
+
+
+def lines_per_target(step, count):
+    agent, lines = make_agent(count), 0
+    answer(agent, 0, 0.1)
+
+    def trace(*_):
+        nonlocal lines
+        lines += 1
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        step(agent)
+    finally:
+        sys.settrace(before)
+    return lines / count
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("step", [poll_empty_queues, find_jobs_everywhere, edit])
+def test_a_target_costs_no_more_among_many(step):
+    assert lines_per_target(step, MANY) < 1.05 * lines_per_target(step, FEW)
+
+
+def test_measurements_of_an_idle_host_cause_a_decision_only_when_they_cross_a_limit():
+    agent = make_agent(2)
+    answer(agent, 0, 0.1)
+    decision = agent.decision
+    agent.handle(events.HostChanged(replace(agent.host.facts, load=0.1)), 1.0)
+    assert agent.decision is decision
+    agent.handle(events.HostChanged(replace(agent.host.facts, load=1000.0)), 2.0)
+    assert Rule.HOST_OVERLOAD in agent.host.vetoes
+
+
+def test_a_queue_that_failed_is_polled_as_soon_as_its_broker_is_back():
+    agent = make_agent(1)
+    answer(agent, None, 0.1)
+    agent.effects()
+    agent.handle(events.QueueChanged("q0", is_back=True), 2.0)
+    assert any(isinstance(one, events.AskQueue) for one in agent.effects())
