@@ -11,7 +11,9 @@ pytestmark = [pytest.mark.engine("docker")]
 
 
 @pytest.mark.slow
-def test_a_cut_and_its_end_are_seen_on_an_open_screen(stage: Stage) -> None:
+@pytest.mark.parametrize("own_stage", [5], indirect=True)
+def test_a_cut_and_its_end_are_seen_on_an_open_screen(own_stage: Stage) -> None:
+    stage = own_stage  # the shared one reports the nodes that other tests have removed, above all others
     stage.target("t", WAITS)
     one, two, *others = stage.nodes
     with terminal(one.socket, patience_seconds=PATIENCE_SECONDS) as shown:
