@@ -158,6 +158,8 @@ class LongRunningDemand(DemandSource):
             local.queue.hurry(max(GAP_SECONDS_MIN, HURRY_PART * target.work_seconds), now)
 
     def plan(self, status: TargetStatus, replacement: Replacement, situation: Situation) -> Plan:
+        if self._answer and not (status.jobs_unproven or self.need.slots or replacement.is_active):
+            return Plan()  # most of hundreds of queues are like this, at every answer
         target = self.local.target
         most = max(self.need.slots, self.keep.slots, 0 if situation.is_in_reserve else self._spare_slots)
         if situation.slots_to_move:
