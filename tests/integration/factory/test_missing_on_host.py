@@ -34,7 +34,8 @@ cvmfs_repositories = ["never.example.org"]
 """
 WORKER = """
 [targets.shop]
-command = "sleep 1000"
+command = "sh -c 'touch {mount}/started; exec sleep 1000'"
+mounts = ["{mount}"]
 spare_machines = 1
 fizzle_seconds = 1
 """
@@ -74,15 +75,15 @@ def test_a_rollout_stops_if_its_successors_lack_a_mount(space, directory):
     def wait_for(name):
         until(lambda: any(one.name == name for one in conditions(space)), PATIENCE_SECONDS, name)
 
-    (directory / "mount").mkdir()
-    worker = f'{WORKER}mounts = ["{directory}/mount"]\n'
+    mount = directory / "mount"
+    mount.mkdir()
+    mount.chmod(0o777)
+    worker = WORKER.format(mount=mount)
     space.settings("worker", worker)
     space.start()
-    machines = space.members[0].client().machines
-    until(
-        lambda: any(one.state == "running" for one in machines().machines), PATIENCE_SECONDS, "a worker runs"
-    )
-    (directory / "mount").rename(directory / "gone")
+    # A machine counts as running before its sandbox has mounted anything.
+    until((mount / "started").exists, PATIENCE_SECONDS, "a worker runs")
+    mount.rename(directory / "gone")
     wait_for("not-made")
     space.settings("worker", f'{worker}environment = ["VERSION=2"]\n')
     wait_for("rollout")
