@@ -72,15 +72,16 @@ class RedisClient(Client):
             self.is_shared = is_allowed
 
     async def count(self) -> Count:
+        if self._has_failed and not self._layout.guesses_keys:  # so the guessed keys may not be at fault
+            self._choose_keys(guesses=True)
+        self._has_failed = False  # a job may be reported before the count is complete
         try:
-            count = await self._count_or_ask_less()
+            return await self._count_or_ask_less()
         except Exception as error:
             self._has_failed = True
             if isinstance(error, RedisError) and (problem := refusal(error)):
                 raise UnavailableError(problem) from None
             raise
-        self._has_failed = False
-        return count
 
     async def close(self) -> None:
         pipeline, self._pipeline = self._pipeline, None
@@ -98,8 +99,6 @@ class RedisClient(Client):
         return await self._join().run(int(self._server.database), *commands)
 
     async def _count_or_ask_less(self) -> Count:
-        if self._has_failed and not self._layout.guesses_keys:  # so the guessed keys may not be at fault
-            self._choose_keys(guesses=True)
         try:
             return await self._count()
         except TooLargeError:

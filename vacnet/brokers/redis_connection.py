@@ -58,6 +58,16 @@ def refusal(error: exceptions.RedisError) -> Problem | None:
     return next((problem for pattern, problem in _REFUSALS.items() if re.search(pattern, said)), None)
 
 
+def is_busy(error: exceptions.RedisError) -> bool:
+    """Return whether the server refuses only for the moment."""
+    problem = refusal(error)
+    return problem is not None and problem.code == "queue.busy"
+
+
+def first_error(replies: list[Any]) -> exceptions.ResponseError | None:
+    return next((one for one in replies if isinstance(one, exceptions.ResponseError)), None)
+
+
 class RedisConnection(Connection):
     """redis-py's connection on our own socket. The caller limits the time."""
 
@@ -86,18 +96,18 @@ class RedisConnection(Connection):
     async def run(self, *commands: Command) -> list[Any]:
         """Send commands together, and return their replies; raises the first error among them."""
         await self.send(*commands)
-        return await self.receive(len(commands))
+        replies = await self.receive(len(commands))
+        if error := first_error(replies):
+            raise error
+        return replies
 
     async def send(self, *commands: Command) -> None:
         if commands:
             await self.send_packed_command(self.pack_commands(commands))
 
     async def receive(self, count: int) -> list[Any]:
-        """Read so many replies; raises the first error among them."""
-        replies = [await self._reply() for _ in range(count)]
-        if error := next((one for one in replies if isinstance(one, exceptions.ResponseError)), None):
-            raise error
-        return replies
+        """Read so many replies, which may be errors."""
+        return [await self._reply() for _ in range(count)]
 
     async def _reply(self) -> Any:
         try:
@@ -114,8 +124,11 @@ class RedisConnection(Connection):
 
         if set_handler := getattr(self._parser, "set_invalidation_push_handler", None):  # not before RESP3
             set_handler(changed)
-            with suppress(exceptions.ResponseError):
+            try:
                 await self.run(("CLIENT", "TRACKING", "ON"))
+            except exceptions.ResponseError as error:
+                if is_busy(error):  # the connection would be kept, and never report a job
+                    raise
 
     def start_listening(self, on_loss: Callable[[], None]) -> None:
         """Take the server's reports until `stop_listening`."""

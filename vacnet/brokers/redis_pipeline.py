@@ -17,7 +17,7 @@ from redis import exceptions
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.brokers.connections import RECONNECT_SECONDS, Link, TooLargeError
-from vacnet.brokers.redis_connection import Command, RedisConnection, refusal
+from vacnet.brokers.redis_connection import Command, RedisConnection, first_error, is_busy, refusal
 from vacnet.config.queue import Server
 from vacnet.drivers.base import HangSafeReader
 from vacnet.machines.driver import UnavailableError
@@ -54,6 +54,7 @@ class RedisPipeline:
         self._redis: RedisConnection | None = None
         self._connected_at = 0.0
         self._has_selected = False
+        """Whether the connection has ever left database 0. Proxies and some users have no `SELECT`."""
         self._refused: set[str] = set()
         self._sender: asyncio.Task[None] | None = None
         self._recovery: asyncio.Task[None] | None = None
@@ -132,24 +133,23 @@ class RedisPipeline:
 
     async def _exchange(self, redis: RedisConnection) -> None:
         self._sent, self._unsent = self._unsent, {}
-        batch = {request: self._with_database(*request) for request in self._sent}
+        by_database = sorted(self._sent, key=lambda request: request[0])  # 0 comes before the first SELECT
+        batch = {request: self._with_database(*request) for request in by_database}
         await redis.send(*(command for commands in batch.values() for command in commands))
         for request, commands in batch.items():
             redis.link.renew_limit()
             try:
                 replies = await redis.receive(len(commands))
-            except exceptions.ResponseError as error:
-                _settle(self._sent.pop(request), error)
             except TooLargeError as error:
                 _settle(self._sent.pop(request), error)
                 self._send_again()
                 return
-            else:
-                _settle(self._sent.pop(request), replies[-len(request[1]) :])
+            database, asked = request
+            self._has_selected |= database != 0 and not first_error(replies[:1])
+            _settle(self._sent.pop(request), first_error(replies) or replies[-len(asked) :])
 
     def _with_database(self, database: int, commands: tuple[Command, ...]) -> tuple[Command, ...]:
-        self._has_selected |= database != 0  # proxies have no SELECT
-        return (("SELECT", database), *commands) if self._has_selected else commands
+        return (("SELECT", database), *commands) if database or self._has_selected else commands
 
     def _send_again(self) -> None:
         """Move the requests that have no reply yet to a new connection."""
@@ -209,8 +209,7 @@ class RedisPipeline:
             async with asyncio.timeout(TIMEOUT_SECONDS):
                 await self.run(0, ("PING",))
         except exceptions.RedisError as error:
-            problem = refusal(error)
-            return problem is not None and problem.code != "queue.busy"
+            return refusal(error) is not None and not is_busy(error)
         except Exception:  # noqa: BLE001 (the polls say what is wrong)
             return False
         return True

@@ -10,6 +10,7 @@ from tests.integration.queues.asking import Asker
 from tests.integration.queues.brokers import PASSWORD, Redis
 from vacnet.brokers.connections import BYTES_MAX
 from vacnet.brokers.counts import Count
+from vacnet.brokers.redis_layouts import Celery
 
 pytestmark = pytest.mark.engine("redis")
 MANY = 30
@@ -86,9 +87,10 @@ async def test_it_only_reads(queue, redis, kind):
 
 
 async def test_each_database_has_its_own_count(queue, redis):
-    redis.run("-n", "1", "lpush", "jobs", "one")
-    queues = [queue("jobs", url=f"{redis.url}/{number}") for number in (2, 1, 0)]
-    assert await count_all(*queues) == [Count(0), Count(1), Count(0)]
+    redis.run("-n", "2", "lpush", "jobs", "one")
+    queues = [queue("jobs", url=f"{redis.url}/{number}") for number in (1, 2, 0)]
+    for _ in range(2):  # the second poll finds the connection in another database
+        assert await count_all(*queues) == [Count(0), Count(1), Count(0)]
     assert connections(redis) == 1
 
 
@@ -179,3 +181,45 @@ async def test_a_queue_has_its_own_connection_only_while_it_has_workers(site, qu
     busy.may_share = True
     await busy.count()
     site.wait(lambda: connections(redis) == 1, "its own connection is closed")
+
+
+async def test_a_job_that_arrives_during_the_first_poll_after_a_failure_is_announced(
+    queue, redis, monkeypatch
+):
+    count = Celery.count
+
+    async def count_after_a_job_has_arrived(*arguments):
+        redis.run("lpush", "jobs", "job")
+        return await count(*arguments)
+
+    jobs = queue("jobs", "celery")
+    redis.stop()
+    await jobs.failure()
+    redis.start()
+    monkeypatch.setattr(Celery, "count", count_after_a_job_has_arrived)
+    assert await jobs.count() == Count(0, 0)
+    await jobs.changed()
+
+
+async def test_a_queue_that_may_not_select_its_database_does_not_disturb_the_others(queue, redis):
+    url = reader_url(redis, "~*")
+    redis.run("acl", "setuser", "reader", "-select")
+    bad, good = queue("jobs", url=f"{url}/1"), queue("jobs", url=url)
+    failure, count = await asyncio.gather(bad.failure(), good.count())
+    assert failure == "queue.forbidden"
+    assert count == Count(0)
+
+
+async def test_a_job_is_announced_after_the_server_was_busy_with_a_script(site, queue, redis):
+    jobs = queue("jobs")
+    redis.run("config", "set", "lua-time-limit", "1")
+    script = asyncio.get_running_loop().run_in_executor(None, redis.run, "eval", "while true do end", "0")
+    try:
+        site.wait(lambda: "BUSY" in redis.run("ping"), "the script runs")
+        assert await jobs.failure() == "queue.busy"
+    finally:
+        redis.run("script", "kill")
+        await script
+    await jobs.count()
+    redis.run("lpush", "jobs", "job")
+    await jobs.changed()
