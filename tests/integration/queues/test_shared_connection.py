@@ -49,6 +49,11 @@ def connections(redis):
     return len(redis.run("client", "list").splitlines()) - 1
 
 
+def tracked_connections(redis):
+    """Return the ids of vacnet's connections."""
+    return set(re.findall(r"^id=(\d+) .* flags=t ", redis.run("client", "list"), re.MULTILINE))
+
+
 def statistic(redis, name):
     return int(re.search(rf"{name}:(\d+)", redis.run("info", "stats"))[1])
 
@@ -117,9 +122,11 @@ async def test_a_bad_queue_does_not_disturb_the_others(queue, redis, name, datab
     redis.run("set", "q-text", "text")
     bad, good = queue(name, url=f"{url}/{database}"), queue("q", url=url)
     await good.count()
+    (connection,) = tracked_connections(redis)
     failure, count = await asyncio.gather(bad.failure(), good.count())
     assert failure == code
     assert count == Count(0)
+    assert tracked_connections(redis) == {connection}
     redis.run("lpush", "q", "job")
     await good.changed()
 
@@ -158,9 +165,10 @@ async def test_a_job_is_announced_after_another_queue_has_renewed_the_connection
     await rare.changed()
 
 
-async def test_all_queues_are_counted_again_after_the_server_hung(queue, redis, monkeypatch):
+async def test_all_queues_are_counted_on_a_new_connection_after_a_hang(queue, redis, monkeypatch):
     queues = queue("one"), queue("two")
     await count_all(*queues)
+    hung = tracked_connections(redis)
     redis.process.send_signal(signal.SIGSTOP)
     with monkeypatch.context() as patch:
         patch.setattr("vacnet.brokers.poller.TIMEOUT_SECONDS", 0.2)
@@ -168,6 +176,7 @@ async def test_all_queues_are_counted_again_after_the_server_hung(queue, redis, 
     redis.process.send_signal(signal.SIGCONT)
     redis.run("lpush", "two", "job")
     assert await count_all(*queues) == [Count(0), Count(1)]
+    assert tracked_connections(redis) - hung
 
 
 async def test_a_queue_has_its_own_connection_only_while_it_has_workers(site, queue, redis):
