@@ -277,7 +277,9 @@ class Scheduler:
             announce_need(self.capacity, self.only_elsewhere)
 
     def _update(self, target: ScheduledTarget, now: float) -> None:
-        self.effects += target.space.update(self.settings, self.members(now), self._scale(target), now)
+        scale = Scale(self.space_processors) if self.rules.by_size else ANY_SCALE
+        find_contention = partial(self._with_contention, scale, target)
+        self.effects += target.space.update(self.settings, self.members(now), scale, find_contention, now)
 
     def refresh(self, target: ScheduledTarget, now: float) -> None:
         """Update one target after news of its queue, and decide again only if that changes anything."""
@@ -297,15 +299,14 @@ class Scheduler:
             self.space_free = self.capacity.free(now).processors + self._totalled.free_processors()
             self.space_capacity = self.settings.processors * self.settings.weight + self._totalled.capacity()
 
-    def _scale(self, target: ScheduledTarget) -> Scale:
-        if not self.rules.by_size:
-            return ANY_SCALE
-        if self.space_free >= 2 * target.definition.min_processors:  # room for the last probe and one more
-            return Scale(self.space_processors)
+    def _with_contention(self, scale: Scale, target: ScheduledTarget) -> Scale:
+        has_room = self.space_free >= 2 * target.definition.min_processors  # for the last probe and one more
+        if has_room or not self.rules.by_size:
+            return scale
         others = [other.space.status for other in self.targets.values() if other is not target]
         is_contended = any(one.machines_running and not (one.is_paused or one.needs_probe) for one in others)
         is_empty = (one.window.streak > 0 and one.proofs == 0 and not one.window.open for one in others)
-        return Scale(self.space_processors, is_contended, 1 + sum(is_empty))
+        return Scale(scale.processors, is_contended, 1 + sum(is_empty))
 
     @property
     def pause(self) -> float:

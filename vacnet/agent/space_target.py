@@ -10,7 +10,7 @@ A factory that hears no other does not wait for the tickets of silent ones, beca
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -152,13 +152,22 @@ class SpaceTarget(msgspec.Struct):
         )
 
     def update(
-        self, settings: AgentSettings, members: CountedMembers, scale: Scale, now: float
+        self,
+        settings: AgentSettings,
+        members: CountedMembers,
+        scale: Scale,
+        find_contention: Callable[[], Scale],
+        now: float,
     ) -> Iterator[PersistWindow | PersistHold | PersistRestart | AskQueue]:
-        """Update the window and the status, and yield what to do about them."""
+        """Update the window and the status, and yield what to do about them.
+
+        `find_contention` completes the `scale`. It looks at all targets, and only a back-off needs that.
+        """
         self._scale, self._added_up = scale, None
         local, window, hold, restarts = self.local, self.local.window, self.local.hold, self.local.restarts
         self._read_rows(members, now)
         status = self._update_window(settings, now)
+        status = self._back_off_if_due(status, settings, find_contention, now)
         local.self_check.review(local.target, local.counts(now).unfinished, self.others, now)
         if not members.live:
             status = replace(status, taken=self.totals.tickets_taken(except_factories=members.silent))
@@ -279,9 +288,11 @@ class SpaceTarget(msgspec.Struct):
             status = self._count(settings, now)
         if not status.demand.is_known:
             status = self._open_if_due(status, now)
-        return self._back_off_if_due(status, settings, now)
+        return status
 
-    def _back_off_if_due(self, status: TargetStatus, settings: AgentSettings, now: float) -> TargetStatus:
+    def _back_off_if_due(
+        self, status: TargetStatus, settings: AgentSettings, find_contention: Callable[[], Scale], now: float
+    ) -> TargetStatus:
         """Pause the target here or everywhere, if own machines call for that; return the new status."""
         local = self.local
         if status.is_paused:
@@ -299,7 +310,7 @@ class SpaceTarget(msgspec.Struct):
             started_at = status.proof_started_at
             proved = status.proofs > 0 or (started_at is not None and started_at > local.window.opened_at)
             proved &= not status.jobs_set_aside
-            longest = backoff.longest_back_off(local.target, status.nowork_life_seconds, self._scale)
+            longest = backoff.longest_back_off(local.target, status.nowork_life_seconds, find_contention())
             window = backoff.next_window(
                 local.target, local.window, self.factory, proved=proved, longest=longest, now=now
             )

@@ -14,12 +14,12 @@ from vacnet.config.model import Target
 FEW, MANY = 15, 120
 
 
-def make_agent(count):
+def make_agent(count, processors=4):
     targets = tuple(
         Target(name=f"q{number}", target_share=1, work_command="/bin/count", idle_seconds=60)
         for number in range(count)
     )
-    settings = events.AgentSettings(space="s", factory="f", processors=4, targets=targets)
+    settings = events.AgentSettings(space="s", factory="f", processors=processors, targets=targets)
     keys = events.KeysChanged((("member", bytes(32)),))
     return Agent(settings, events.Restored(epoch=1, instance=b"i" * 8), keys, Random(1), 0.0)
 
@@ -42,8 +42,8 @@ def edit(agent):
     agent.handle(events.SettingsChanged(agent.settings), 2.0)
 
 
-def lines_per_target(step, count):
-    agent, lines = make_agent(count), 0
+def lines_per_target(step, count, processors=4):
+    agent, lines = make_agent(count, processors), 0
     answer(agent, 0, 0.1)
 
     def trace(*_):
@@ -64,6 +64,12 @@ def lines_per_target(step, count):
 @pytest.mark.parametrize("step", [poll_empty_queues, find_jobs_everywhere, edit])
 def test_a_target_costs_no_more_among_many(step):
     assert lines_per_target(step, MANY) < 1.05 * lines_per_target(step, FEW)
+
+
+@pytest.mark.medium
+def test_a_poll_costs_no_more_among_many_if_the_space_is_short_of_room():
+    few, many = (lines_per_target(poll_empty_queues, count, processors=1) for count in (FEW, MANY))
+    assert many < 1.05 * few
 
 
 def test_measurements_of_an_idle_host_cause_a_decision_only_when_they_cross_a_limit():

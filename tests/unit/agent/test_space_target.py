@@ -74,7 +74,7 @@ def test_own_processors_count_by_their_weight():
     local.add(OwnMachine("u", local.target, 4, Ticket(0, "", 0), 0.0))
     settings = AgentSettings(space="s", factory="f", processors=8, weight=2.5)
     target = new_space_target(local, "f", 0.0)
-    list(target.update(settings, members_of(Table(FactoryRow(name="f"), 1, 0.0), 1.0), Scale(), 1.0))
+    list(target.update(settings, members_of(Table(FactoryRow(name="f"), 1, 0.0), 1.0), Scale(), Scale, 1.0))
     assert target.status.processors == 4
     assert target.status.work == 10.0
 
@@ -103,7 +103,7 @@ def test_noworks_of_one_host_alone_close_no_target_on_which_others_work(others, 
         )
         local.add(machine)
         local.end(machine, outcome(300), 5.0, net.now + 5.0)
-    list(target.update(settings, members_of(net.gossip("f0").table, net.now), Scale(), net.now + 5.0))
+    list(target.update(settings, members_of(net.gossip("f0").table, net.now), Scale(), Scale, net.now + 5.0))
     assert local.window.number == number
     assert local.back_off.no_work == (number == 1)
     assert len(local.nowork_ends) == (1 if number == 1 else 2)
