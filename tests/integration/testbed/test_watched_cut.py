@@ -19,7 +19,7 @@ def test_a_cut_and_its_end_are_seen_on_an_open_screen(own_stage: Stage) -> None:
     with terminal(one.socket, patience_seconds=PATIENCE_SECONDS) as shown:
         shown.wait_for("q quit")
         shown.type("2")
-        shown.wait_for(f"{one.factory}: live")
+        shown.wait_for(".example: live")  # the cursor stays on whichever host was listed first
         stage.bed.partition([[one, two], others])
         shown.wait_for("12 silent")  # processors
         stage.bed.heal()
