@@ -107,6 +107,9 @@ def draw(seed, pace=None):
     if pace is MINUTES and extras.random() < DEPLOYS_PART:
         for name in [name for name, target in targets.items() if "idle_seconds" in target.options]:
             faults += _deploy_under_load(extras, targets, name, seconds)
+    if pace is MINUTES:
+        for target in targets.values():
+            target.options.update(_program(extras, target.options))
     return Plan(
         seed=seed,
         seconds=seconds,
@@ -177,6 +180,14 @@ def _deploy_under_load(rng, targets, name, seconds):
     at = rng.uniform(0.2, 0.5) * seconds
     edit = Fault(Kind.EDIT, at, seconds, target.hosts, name, target.options | rng.choice(changes))
     return [edit, replace(edit, kind=Kind.BROKEN_VERSION, detail=1)][: rng.choice((1, 1, 2))]
+
+
+def _program(rng, options):
+    """Draw what long-running workers run, which decides whether machines of an edit count as such."""
+    programs = [{}, {"command": "worker"}, {"user_data": "https://example.org/worker"}]
+    if options["machine_model"] == "docker":
+        programs.append({"container_command": "/worker"})
+    return rng.choice(programs) if "idle_seconds" in options else {}
 
 
 def _target(rng, pace, hosts, seconds):
