@@ -4,7 +4,7 @@ import pytest
 
 from tests.simulation.deployed_site import BROKEN, BUSY, MISSING, NEW, NO_JOBS, OLD, PULLED, STAYS, Site
 from tests.simulation.workers import ASKS
-from vacnet.agent.events import HostChanged, HostFacts
+from vacnet.agent.events import HostChanged, HostFacts, Stopping
 
 pytestmark = pytest.mark.medium
 
@@ -14,6 +14,16 @@ FOUR_LONG_JOBS = "jobs = [[0, 4]]\nwork_seconds = 9000\ncounts_running = true"
 
 def empty_the_queue(site):
     site.run.space.workloads["app"].queue.waiting = lambda _now: 0
+
+
+def restart(site, nodes):
+    for node in nodes:
+        node.tell(Stopping())
+        node.crash()
+    for node in nodes:
+        site.run.until(site.clock.now + 2)
+        node.boot()
+    site.run.until(site.clock.now + 30)
 
 
 def shorten_the_built_in_age(site, seconds):
@@ -46,6 +56,16 @@ def test_larger_workers_replace_small_ones_down_to_the_floor_and_go_on_when_the_
     empty_the_queue(site)
     assert OLD not in site.watch(200)
     assert not site.lacks_room
+
+
+@pytest.mark.parametrize("together", [False, True], ids=["in-turn", "together"])
+def test_restarted_factories_keep_the_floor_of_their_rollout(monkeypatch, together):
+    site = Site(monkeypatch, 3, 4, STAYS, BUSY)
+    site.deploy(NEW, **DOUBLE)
+    at_the_floor = site.watch(400)
+    for nodes in [site.nodes] if together else [[one] for one in site.nodes]:
+        restart(site, nodes)
+    assert site.watch(200) == at_the_floor
 
 
 def test_larger_workers_with_as_many_slots_in_all_replace_every_small_one(monkeypatch):

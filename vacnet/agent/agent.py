@@ -315,6 +315,7 @@ class Agent:
             if check.suspicion != check.saved_suspicion:
                 check.saved_suspicion = check.suspicion
                 self._effects.append(events.PersistSuspicion(name, check.suspicion))
+            self._effects += target.rollout.at_start.save(name)
         rules = tuple((reason.target, reason.rule) for reason in self.decision.reasons)
         if self.decision.chosen or rules != self._last_rules:  # otherwise it repeats the last decision
             self._effects.append(events.Decided(self.decision))

@@ -17,6 +17,7 @@ from vacnet.api.rules import Decision, Rule
 from vacnet.config.model import Model, Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.decide.placement import Allocation
+from vacnet.decide.rollout import RolloutStart
 from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Address
@@ -115,6 +116,13 @@ class PersistRestart(msgspec.Struct, frozen=True):
     number: int
 
 
+class PersistRollout(msgspec.Struct, frozen=True):
+    """Save how a target's rollout began on this host, or that it is over."""
+
+    target: str
+    start: RolloutStart | None
+
+
 class PersistUse(msgspec.Struct, frozen=True):
     """Save what each target has had on this host."""
 
@@ -166,6 +174,7 @@ Effect = (
     | PersistSuspicion
     | PersistHold
     | PersistRestart
+    | PersistRollout
     | PersistUse
     | PersistMembers
     | Notify
@@ -222,6 +231,7 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
     suspicions: Mapping[str, Suspicion] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     holds: Mapping[str, Hold] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     restarts: Mapping[str, int] = msgspec.field(default_factory=lambda: MappingProxyType({}))
+    rollouts: Mapping[str, RolloutStart] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     members: tuple[MetMember, ...] = ()
     use: UseLedger | None = None
     epilogs: Mapping[str, Allocation] = msgspec.field(default_factory=lambda: MappingProxyType({}))

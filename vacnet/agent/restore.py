@@ -38,6 +38,8 @@ def restore(scheduler: Scheduler, restored: Restored, now: float, report_bug: _R
         with _skipped_on_error(name, report_bug):
             scheduler.restore(name, saved, now)
     replay(scheduler, restored.machines, now, report_bug)
+    for name in restored.rollouts.keys() & scheduler.targets.keys():
+        scheduler.targets[name].rollout.at_start.restore(restored.rollouts[name])
 
 
 def replay(

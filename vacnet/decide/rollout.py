@@ -17,6 +17,15 @@ PASSES_PER_FAILURE = 4
 """Replacing goes on while so many successors work for each that failed: any worker may crash now and then."""
 
 
+class RolloutStart(msgspec.Struct, frozen=True):
+    """What a factory saves of a rollout, so that a restart does not lower its floor."""
+
+    revision: bytes
+    began_at: float
+    replaced: int
+    """Machines of this host from before that time, which the rollout has sent away."""
+
+
 class Replacement(msgspec.Struct, frozen=True):
     """The sums of `Rollout` over all live factories."""
 

@@ -26,12 +26,13 @@ import structlog
 from vacnet.api.history import TallyState
 from vacnet.api.rules import Decision
 from vacnet.decide.host_failures import Suspicion
+from vacnet.decide.rollout import RolloutStart
 from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.rows import BackoffWindow
 from vacnet.problems import Problem
 from vacnet.record import machines as machine_rows
-from vacnet.record import state, use
+from vacnet.record import rollouts, state, use
 from vacnet.record.accounting import accounted_after
 from vacnet.record.database_file import STATE_DIRECTORY_MODE, open_database
 from vacnet.record.disk_full import ReserveFile, file_remedy
@@ -227,6 +228,15 @@ class Record:
     async def suspicions(self, now: float) -> dict[str, Suspicion]:
         """Return the saved suspicions. `now` and their times are on this boot's clock."""
         return await self.run(partial(state.suspicions, clocks=self._clocks(now)), WritePriority.READ)
+
+    def save_rollout(self, target: str, start: RolloutStart | None) -> None:
+        """Save how a target's rollout began, or that it is over."""
+        step = partial(rollouts.save_rollout, target=target, start=start, boot_id=self._boot_id)
+        self._replace(f"rollout {target}", step)
+
+    async def rollouts(self) -> dict[str, RolloutStart]:
+        """Return the rollouts that were saved during this boot."""
+        return await self.run(partial(rollouts.rollouts, boot_id=self._boot_id), WritePriority.READ)
 
     def save_use(self, ledger: UseLedger) -> None:
         """Save what each target has had until now."""

@@ -33,6 +33,7 @@ from vacnet.agent.events import (
     PersistHold,
     PersistMembers,
     PersistRestart,
+    PersistRollout,
     PersistSuspicion,
     PersistUse,
     PersistWindow,
@@ -48,6 +49,7 @@ from vacnet.agent.events import (
 from vacnet.agent.timer import Timer
 from vacnet.config.model import Proof, Target
 from vacnet.decide.host_failures import Suspicion
+from vacnet.decide.rollout import RolloutStart
 from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.core import Datagram
 from vacnet.gossip.membership import MetMember
@@ -108,6 +110,7 @@ class Disk(msgspec.Struct):
     suspicions: dict[str, Suspicion] = msgspec.field(default_factory=dict)
     holds: dict[str, Hold] = msgspec.field(default_factory=dict)
     restarts: dict[str, int] = msgspec.field(default_factory=dict)
+    rollouts: dict[str, RolloutStart | None] = msgspec.field(default_factory=dict)
     members: tuple[MetMember, ...] = ()
     use: UseLedger | None = None
 
@@ -120,6 +123,7 @@ PERSISTED: Mapping[type, Callable[[Disk, Any], None]] = {
     PersistSuspicion: lambda disk, effect: disk.suspicions.update({effect.target: effect.suspicion}),
     PersistHold: lambda disk, effect: disk.holds.update({effect.target: effect.hold}),
     PersistRestart: lambda disk, effect: disk.restarts.update({effect.target: effect.number}),
+    PersistRollout: lambda disk, effect: disk.rollouts.update({effect.target: effect.start}),
 }
 """How each effect for the record is written."""
 
@@ -173,6 +177,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             suspicions=dict(disk.suspicions),
             holds=dict(disk.holds),
             restarts=dict(disk.restarts),
+            rollouts={name: start for name, start in disk.rollouts.items() if start},
             members=disk.members,
             use=disk.use,
         )
@@ -185,6 +190,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     def power_off(self) -> None:
         """Stop the factory and its machines at once."""
         self.crash()
+        self.disk.rollouts.clear()  # as the record does after a reboot
         for uuid in list(self.workers):
             self.end_machine(uuid, "", 0.0, stopped=REBOOTED)
 

@@ -66,8 +66,8 @@ def fragment(directory: Path) -> str:
 def make_space(directory: Path, fragment: str) -> Iterator[MakeSpace]:
     made: list[Space] = []
 
-    def make(count: int) -> Space:
-        space = Space.make(directory / "s", count, fragment=fragment)
+    def make(count: int, **options: int) -> Space:
+        space = Space.make(directory / "s", count, fragment=fragment, **options)
         made.append(space)
         return space
 

@@ -129,6 +129,24 @@ def test_a_size_without_room_keeps_the_old_worker_and_is_reported(make_space, fr
     assert old.keys() <= workers(space).keys()
 
 
+@pytest.mark.parametrize("count", [12])
+def test_a_rollout_that_waits_at_its_floor_still_does_so_after_a_restart(make_space, fragment, count):
+    space = make_space(1, processors=count)
+    started(space, count)
+    space.settings("fragment", f"{fragment}min_processors = 2\n")
+
+    def lacks_room():
+        return any(one.code == "rollout.no-room" for one in problems(space))
+
+    until(lacks_room, PATIENCE_SECONDS, "the rollout waits")
+    at_the_floor = workers(space)
+    assert len(at_the_floor) == 10
+    space.stop()
+    space.start()
+    until(lacks_room, PATIENCE_SECONDS, "the rollout waits again")
+    assert workers(space) == at_the_floor
+
+
 def test_a_secret_that_was_changed_while_the_factory_was_stopped_replaces_its_workers(make_space, fragment):
     space = make_space(1)
     old = started(space)

@@ -3,8 +3,8 @@
     answers of the queue -> `load` (the need) -> `plan` (how many start and leave) -> `leaving` (which ones)
 
 `demand` connects them to the scheduler, and `exits` judges workers that exit by themselves. During a rollout,
-`own_rollout` has this host's part of the sums, `replacing` adds them up, and `vacating` finds room. Idle
-spare machines of other targets are replaced by the same plan.
+`own_rollout` and `at_start` have this host's part of the sums, `replacing` adds them up, and `vacating` finds
+room. Idle spare machines of other targets are replaced by the same plan.
 
 Their built-in options are in `config/long_running.py`, and their warnings in `view/long_running.py`.
 """

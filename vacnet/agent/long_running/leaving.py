@@ -60,7 +60,7 @@ class Leaving(msgspec.Struct):
         target = self.target
         workers = [one for one in target.local.unfinished() if one.is_serving]
         if (workers or target.rollout.is_active) and (reason := self._why_none_stays()):
-            target.rollout.forget_replaced()
+            target.rollout.at_start.forget_replaced()
             return [self._ask(one, reason) for one in workers]
         if not workers:
             return []
@@ -127,7 +127,7 @@ class Leaving(msgspec.Struct):
                     yield self._ask(machine, OVER_CAP)
                     continue
                 if cut.group is Group.OUTDATED and not plan.has_shrunk:
-                    target.rollout.note_replaced(machine)
+                    target.rollout.at_start.note_replaced(machine)
                 yield self._ask(machine, OUTDATED if cut.group is Group.OUTDATED else NOT_NEEDED)
 
     def _is_old(self, machine: OwnMachine, plan: Plan) -> bool:

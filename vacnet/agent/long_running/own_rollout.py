@@ -8,6 +8,7 @@ from collections.abc import Sequence
 import msgspec
 
 from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.long_running.at_start import AtStart
 from vacnet.agent.long_running.census import Group
 from vacnet.agent.own_machine import EndKind, OwnMachine
 from vacnet.agent.self_check import SelfCheck
@@ -49,12 +50,13 @@ class Vacancy(msgspec.Struct, frozen=True):
 
 
 class OwnRollout(msgspec.Struct):
-    """One target on this host. It is all about the target's present revision, and is not saved."""
+    """One target on this host. It is all about the present revision, and only `at_start` is saved."""
 
     revision: bytes = b""
     """The last one that was known."""
     active_since: float = math.inf
     """Since when any host is replacing machines of the target, so that new ones are successors."""
+    at_start: AtStart = msgspec.field(default_factory=AtStart)
     is_stopped: bool = False
     can_vacate: bool = False
     waits_since: float = math.inf
@@ -72,10 +74,6 @@ class OwnRollout(msgspec.Struct):
     """A successor could not be created. That counts as a failure only until the next attempt."""
     _on_trial: dict[str, bool] = msgspec.field(default_factory=dict)
     """By UUID, whether a successor has begun to run."""
-    _began_at: float = math.inf
-    """Like `active_since`, but each revision begins again."""
-    _replaced: int = 0
-    """Machines from before that time which this rollout has sent away. They still count for its floor."""
     _passed: int = 0
     _lasts_at: float = math.inf
     """When the first successor that passed is `LASTING_SECONDS` old."""
@@ -92,7 +90,7 @@ class OwnRollout(msgspec.Struct):
     @property
     def census_due(self) -> float:
         """When the groups can be trusted. Before, each host would give up its own outdated workers first."""
-        return self._began_at + NEWS_SECONDS if self.is_active else -math.inf
+        return max(self.at_start.began_at, self.active_since) + NEWS_SECONDS if self.is_active else -math.inf
 
     def follow_revision(self, local: LocalTarget) -> bool:
         """Begin again if the target runs something else now; return whether it does."""
@@ -103,7 +101,7 @@ class OwnRollout(msgspec.Struct):
                 local.error_code, local.error_at = 0, None
             self._passed, self._lasts_at, self._failures = 0, math.inf, []
             self.has_run, self._on_trial, self.not_made_until = False, {}, -math.inf
-            self._began_at, self._replaced, self.stalled_since = math.inf, 0, math.inf
+            self.stalled_since = math.inf
         return is_new
 
     def set_active(self, now: float, *, is_active: bool) -> None:
@@ -111,9 +109,9 @@ class OwnRollout(msgspec.Struct):
         if is_active != self.is_active and (is_active or not self.is_stopped):
             self._failures = []
         self.active_since = min(self.active_since, now) if is_active else math.inf
-        self._began_at = min(self._began_at, now) if is_active else math.inf
+        self.at_start.follow(self.revision, now, is_active=is_active)
         if not is_active:
-            self._passed, self._lasts_at, self._replaced = 0, math.inf, 0
+            self._passed, self._lasts_at = 0, math.inf
             self._failures = [one for one in self._failures if one.is_error]
 
     def forget_failures(self, *, since: float = -math.inf) -> None:
@@ -142,23 +140,16 @@ class OwnRollout(msgspec.Struct):
         workers = (one for one in local.unfinished() if one.is_serving)
         return [one for one in workers if self.group_of(one, now) not in self.irreplaceable]
 
-    # --- room and the floor -----------------------------------------------------------------------------
+    # --- room -------------------------------------------------------------------------------------------
 
     def lacks_room(self, now: float) -> bool:
         return now >= self.stalled_since + STALLED_SECONDS
-
-    def note_replaced(self, machine: OwnMachine) -> None:
-        self._replaced += machine.created_at < self._began_at
-
-    def forget_replaced(self) -> None:
-        """Take this host out of the floor, because it is to have no workers."""
-        self._replaced = 0
 
     def vacate(self, machines: Sequence[OwnMachine]) -> None:
         self.vacancies.append(Vacancy(machines, sum(one.jobs for one in machines)))
         self.waits_since = math.inf
         for machine in machines:
-            self.note_replaced(machine)
+            self.at_start.note_replaced(machine)
 
     def room_kept(self) -> list[Allocation]:
         """Return the room that workers have vacated, and that other targets leave to their successors."""
@@ -167,7 +158,7 @@ class OwnRollout(msgspec.Struct):
 
     def give_up_vacancies(self) -> None:
         """Leave the room to a target that is below its share, and would have got it without the rollout."""
-        self._lower_floor(sum(len(one.machines) for one in self.vacancies))
+        self.at_start.lower(sum(len(one.machines) for one in self.vacancies))
         self.vacancies = []
 
     def _fill_vacancies(self, successor: OwnMachine) -> None:
@@ -177,20 +168,9 @@ class OwnRollout(msgspec.Struct):
             filled = self.vacancies.pop(0)
             slots, machines = slots - filled.slots, machines + len(filled.machines)
         if machines:
-            self._lower_floor(machines - 1)
+            self.at_start.lower(machines - 1)
         else:
             del self.vacancies[:1]
-
-    def _lower_floor(self, machines: int) -> None:
-        self._replaced = max(0, self._replaced - machines)
-
-    def _at_start(self, machines: Sequence[OwnMachine]) -> int:
-        """Return this host's part of what the floor is taken from. Losses to other causes lower it."""
-        if not self.is_active:
-            return 0
-        remaining = sum(one.is_serving for one in machines if one.created_at < self._began_at)
-        lost = sum(one.leave_by is not None for one in machines if one.created_at >= self._began_at)
-        return remaining + max(0, self._replaced - lost)
 
     # --- trials -----------------------------------------------------------------------------------------
 
@@ -222,8 +202,7 @@ class OwnRollout(msgspec.Struct):
         """Count a machine that has ended, if it was a successor. `ran_jobs` is known only for errors."""
         was_on_trial = self._on_trial.pop(machine.uuid, None) is not None
         is_error, is_asked = outcome.kind is Kind.ERROR, machine.leave_by is not None or outcome.stopped
-        if machine.leave_by is not None and machine.created_at >= self._began_at:
-            self._lower_floor(1)
+        self.at_start.note_end(machine)
         if ran_jobs and (self.is_outdated(machine) or not (was_on_trial or self.is_active or self._failures)):
             self._usual_exit_at = now
         if is_asked or not self._is_current(machine):
@@ -266,7 +245,7 @@ class OwnRollout(msgspec.Struct):
             stopped=self.is_stopped and failed > 0,
             has_run=bool(self.has_run),
             outdated_serving=sum(one.jobs > 0 for one in outdated),
-            at_start=self._at_start(machines),
+            at_start=self.at_start.count(machines) if self.is_active else 0,
         )
 
 

@@ -204,7 +204,7 @@ def _cuts(census: Census, order: Iterable[Group], excess: Size, why: Why) -> Ite
 def floor(census: Census, slots_needed: int, cap: float, rollout: Replacement) -> int:
     """Return how many workers a rollout keeps, not counting those on trial.
 
-    `own_rollout` lowers `at_start` by the workers that leave for other reasons, such as a drain.
+    `at_start` falls by the workers that leave for other reasons, such as a drain.
     """
     at_start = max(rollout.at_start, census.proven)  # the target may have grown since
     kept = _three_quarters(int(min(census.workers_for(slots_needed), cap, at_start)))
