@@ -164,9 +164,9 @@ class Agent:
             case events.GpusFound():
                 local.set_gpus(machine, event.gpus)
             case events.MachineEnded() if machine.unfinished:
-                outcome = space.source.judge_end(machine, event.outcome, space.others, now)
-                local.end(machine, outcome, event.lived_seconds, now)
-                rollout.note_end(machine, outcome, now, ran_jobs=outcome.blame is not event.outcome.blame)
+                end = space.source.judge_end(machine, event.outcome, space.others, now)
+                local.end(machine, end.outcome, event.lived_seconds, now)
+                rollout.note_end(machine, end.outcome, now, ran_jobs=end.ran_jobs)
                 code = event.outcome.wire_code
                 self.activity.add_end(local.target.name, self.settings.factory, code, now)
             case events.MachineNotMade():

@@ -5,6 +5,9 @@
 | probed | to look for work | `DemandSource` itself |
 | counted | for the jobs that a queue has counted | `queues.answers.CountedQueue` |
 | long-running | for the load of a queue, and stay | `long_running.demand.LongRunningDemand` |
+
+A machine outlives an edit that gives its target another source. So what concerns a single machine asks that
+machine (`OwnMachine.is_serving`), and `ScheduledTarget.has_long_running` says whether any may be left.
 """
 # ruff: noqa: ARG002 (the arguments are for the other sources)
 
@@ -39,6 +42,15 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     """False while new machines fail, or cannot be created, on all hosts."""
 
 
+class JudgedEnd(msgspec.Struct, frozen=True):
+    """What the end of a machine says about its target."""
+
+    outcome: Outcome
+    """As it counts for back-offs."""
+    ran_jobs: bool = False
+    """Whether a worker that exited with an error is known to have run jobs before."""
+
+
 class DemandSource(msgspec.Struct):
     """The demand of a target whose machines look for work."""
 
@@ -55,8 +67,8 @@ class DemandSource(msgspec.Struct):
     def read_row(self, before: TargetReport | None, after: TargetReport, now: float) -> None:
         """Follow a factory's new row, also this factory's own."""
 
-    def read_status(self, add_up: Callable[[], TargetStatus], replacement: Replacement, now: float) -> None:
-        """Follow the sum of all rows, with the queue's newest answer."""
+    def read_status(self, recount: Callable[[], TargetStatus], replacement: Replacement, now: float) -> None:
+        """Follow the newest answer. `recount` records this factory's row, and returns the sum of all."""
 
     def record_answer(self, answer: QueueAnswered, now: float) -> None:
         """Put an answer that this factory got into its row."""
@@ -78,9 +90,9 @@ class DemandSource(msgspec.Struct):
 
     def judge_end(
         self, machine: OwnMachine, outcome: Outcome, others: Callable[[], list[TargetReport]], now: float
-    ) -> Outcome:
-        """Return how the end of a machine counts for back-offs."""
-        return outcome
+    ) -> JudgedEnd:
+        """Return how the end of a machine counts."""
+        return JudgedEnd(outcome)
 
     # --- what follows -----------------------------------------------------------------------------------
 

@@ -77,8 +77,10 @@ class SpaceTarget(msgspec.Struct):
     """When the time alone outdates the status; None if a change already has."""
     _members: CountedMembers | None = None
     _scale: Scale = backoff.ANY_SCALE
-    _added_up: tuple[TargetReport, TargetStatus] | None = None
-    """This factory's own row and the sum of all rows, earlier in the same update."""
+    _own: TargetReport | None = None
+    """This factory's row, as it was last recorded during this update."""
+    _sum: TargetStatus | None = None
+    """The sum of all rows with that one; None if it has to be worked out again."""
     _orders: WakeOrders = msgspec.field(default_factory=WakeOrders)
     _strays: Strays = msgspec.field(default_factory=Strays)
     _new_windows: list[BackoffWindow] = msgspec.field(default_factory=list)
@@ -163,7 +165,7 @@ class SpaceTarget(msgspec.Struct):
 
         `find_contention` completes the `scale`. It looks at all targets, and only a back-off needs that.
         """
-        self._scale, self._added_up = scale, None
+        self._scale, self._own = scale, None
         local, window, hold, restarts = self.local, self.local.window, self.local.hold, self.local.restarts
         self._read_rows(members, now)
         status = self._update_window(settings, now)
@@ -276,7 +278,7 @@ class SpaceTarget(msgspec.Struct):
         if self._new_windows:
             local.adopt(merge_windows(local.target.name, self._new_windows))
             self._new_windows = []
-        self.source.read_status(lambda: self._add_up(settings, now), self.replacement, now)
+        self.source.read_status(lambda: self._recount(settings, now), self.replacement, now)
         status = self._count(settings, now)
         if local.forget_nowork_life(_news_at(status)):
             status = self._count(settings, now)
@@ -346,20 +348,25 @@ class SpaceTarget(msgspec.Struct):
 
     def _count(self, settings: AgentSettings, now: float) -> TargetStatus:
         """Return the status, with this factory's own machines counted again and with what the queue says."""
-        return self.source.apply(self._add_up(settings, now), self.replacement, now)
+        return self.source.apply(self._recount(settings, now), self.replacement, now)
 
-    def _add_up(self, settings: AgentSettings, now: float) -> TargetStatus:
-        """Read this factory's own row again, and return the sum of all rows."""
-        local = self.local
-        self.totals.set_window(local.window.identity)
-        own = own_report(local, settings, now)
+    def _recount(self, settings: AgentSettings, now: float) -> TargetStatus:
+        self._record_own_row(settings, now)
+        return self._sum_of_rows(now)
+
+    def _record_own_row(self, settings: AgentSettings, now: float) -> None:
+        """Pass this factory's row to the totals and to the source of demand, which learns from it."""
+        self.totals.set_window(self.local.window.identity)
+        own = own_report(self.local, settings, now)
         self._put(own, now)
-        if self._added_up is None or self._added_up[0] != own:
-            self._added_up = (
-                own,
-                status_from_totals(local.target, local.window, self.totals, now, self._scale),
-            )
-        return self._added_up[1]
+        if own != self._own:
+            self._own, self._sum = own, None
+
+    def _sum_of_rows(self, now: float) -> TargetStatus:
+        if self._sum is None:
+            local = self.local
+            self._sum = status_from_totals(local.target, local.window, self.totals, now, self._scale)
+        return self._sum
 
     def _learn(self, status: TargetStatus, now: float) -> bool:
         """Learn from machines elsewhere and from the time; return whether that changes the status."""

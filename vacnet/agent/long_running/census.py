@@ -68,21 +68,24 @@ class Census(msgspec.Struct, frozen=True, kw_only=True):
         return math.ceil(slots * self.workers / self.slots) if self.slots else 0
 
 
+def leaving_of(status: TargetStatus) -> int:
+    return max(0, status.machines_running + status.machines_starting - status.workers)
+
+
 def census_of_space(status: TargetStatus, rollout: Replacement) -> Census:
     serving = Size(status.workers, status.jobs_unproven)
-    machines = status.machines_running + status.machines_starting
-    return _census(
-        serving, status.worker_processors, machines, rollout if rollout.is_active else Replacement()
-    )
+    sums = rollout if rollout.is_active else Replacement()
+    return _census(serving, status.worker_processors, leaving_of(status), sums)
 
 
 def census_of_host(row: TargetRow, *, is_rolling_out: bool) -> Census:
-    workers, machines = workers_of(row), row.machines_running + row.machines_starting
+    workers = workers_of(row)
+    leaving = max(0, row.machines_running + row.machines_starting - workers.count)
     rollout = Replacement().plus([row.rollout] if is_rolling_out else [])
-    return _census(Size(workers.count, row.jobs_unproven), workers.processors, machines, rollout)
+    return _census(Size(workers.count, row.jobs_unproven), workers.processors, leaving, rollout)
 
 
-def _census(serving: Size, processors: int, machines: int, rollout: Replacement) -> Census:
+def _census(serving: Size, processors: int, leaving: int, rollout: Replacement) -> Census:
     on_trial = Size(rollout.on_trial, rollout.slots_on_trial)
     outdated = Size(rollout.outdated_serving, rollout.slots_outdated)
     return Census(
@@ -90,5 +93,5 @@ def _census(serving: Size, processors: int, machines: int, rollout: Replacement)
         on_trial=on_trial,
         outdated=outdated,
         processors=processors,
-        leaving=max(0, machines - serving.workers),
+        leaving=leaving,
     )

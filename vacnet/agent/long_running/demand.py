@@ -9,10 +9,10 @@ from typing import ClassVar
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.agent.demand_source import DemandSource, Situation
+from vacnet.agent.demand_source import DemandSource, JudgedEnd, Situation
 from vacnet.agent.events import QueueAnswered
 from vacnet.agent.long_running import exits
-from vacnet.agent.long_running.census import census_of_space
+from vacnet.agent.long_running.census import census_of_space, leaving_of
 from vacnet.agent.long_running.load import Keep, Need, Reading
 from vacnet.agent.long_running.plan import Limits, Plan, Wanted, plan
 from vacnet.agent.own_machine import OwnMachine
@@ -84,13 +84,13 @@ class LongRunningDemand(DemandSource):
 
     def judge_end(
         self, machine: OwnMachine, outcome: Outcome, others: Callable[[], list[TargetReport]], now: float
-    ) -> Outcome:
+    ) -> JudgedEnd:
         """Count the crash of a worker that has run jobs like a failed job, which pauses nothing."""
         has_crashed = machine.is_serving and outcome.transient
         if not (has_crashed and exits.has_worked(machine, self.local, others(), self.need.taken_at, now)):
-            return outcome
+            return JudgedEnd(outcome)
         self.local.prove(machine, now)
-        return replace(outcome, blame=Blame.TARGET)
+        return JudgedEnd(replace(outcome, blame=Blame.TARGET), ran_jobs=True)
 
     def slots_starting(self, status: TargetStatus, rows: Collection[TargetRow]) -> int:
         if status.demand.kind is not DemandKind.LONG_RUNNING or counts_all_running(status):
@@ -115,10 +115,10 @@ class LongRunningDemand(DemandSource):
                 count_as_worker(machine)
                 local.jobs.served += machine.jobs
 
-    def read_status(self, add_up: Callable[[], TargetStatus], replacement: Replacement, now: float) -> None:
+    def read_status(self, recount: Callable[[], TargetStatus], replacement: Replacement, now: float) -> None:
         """Adopt earlier machines, then follow the space's workers, and the queue's answer if it is new."""
         self._adopt_earlier_machines()
-        status = add_up()
+        status = recount()
         local, slots = self.local, status.jobs_unproven
         is_new = (slots > self._slots and not replacement.is_active) or self._answer is None
         if is_new and slots > self._spare_slots:  # whoever started them had a reason
@@ -204,9 +204,8 @@ def counts_all_running(status: TargetStatus) -> bool:
 
 
 def _reading_of(status: TargetStatus) -> Reading:
-    target, answer, slots = status.target, status.answer, status.jobs_unproven
-    machines, each = status.machines_running + status.machines_starting, target.slots_each
-    leaving = max(0, machines - status.workers)  # each has at least one job, or it would have gone
+    answer, slots, each = status.answer, status.jobs_unproven, status.target.slots_each
+    leaving = leaving_of(status)  # each has at least one job, or it would have gone
     return Reading(
         answer,
         slots,

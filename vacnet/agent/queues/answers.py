@@ -65,8 +65,8 @@ class CountedQueue(DemandSource):
         if target.spare_machines:
             self.spares.read_row(target, before.row, after.row)
 
-    def read_status(self, add_up: Callable[[], TargetStatus], _replacement: Replacement, now: float) -> None:
-        local, status = self.local, add_up()
+    def read_status(self, recount: Callable[[], TargetStatus], _replacement: Replacement, now: float) -> None:
+        local, status = self.local, recount()
         local.nowork_ends = [end for end in local.nowork_ends if end > local.window.opened_at]
         if not local.queue.has_answer(status, now):
             self.on_the_way.pause(now)
