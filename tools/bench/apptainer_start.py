@@ -20,7 +20,7 @@ from pathlib import Path
 import structlog
 
 from tools.bench.figure import Figure, quantiles
-from tools.bench.machines import FACTORY, Script, machine_manager, start_order, until
+from tools.bench.machines import FACTORY, Script, machine_manager, start_order, wait_for
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import ApptainerSettings, ProcessSettings
 from vacnet.drivers.apptainer.driver import ApptainerDriver
@@ -94,9 +94,9 @@ async def _start_machine(manager: MachineManager, state: Path, target: Target) -
     began = time.time()
     manager.start(start_order(str(uuid.uuid4()), target))
     await asyncio.sleep(PAUSE_SECONDS)
-    await until(lambda: bool(manager.live()), "it is known")
+    await wait_for(lambda: bool(manager.live()), "it is known")
     home = state / "machines" / manager.live()[0].id
-    await until(lambda: not manager.live(), "it has ended and is forgotten")
+    await wait_for(lambda: not manager.live(), "it has ended and is forgotten")
     return ((home / "joboutputs" / BEGAN).stat().st_mtime - began) * 1e3, home
 
 

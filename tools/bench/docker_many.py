@@ -25,7 +25,7 @@ import structlog
 
 from tools.bench.docker_start import Engine
 from tools.bench.figure import Figure, quantile
-from tools.bench.machines import FACTORY, Script, docker_engine, machine_manager, start_order, until
+from tools.bench.machines import FACTORY, Script, docker_engine, machine_manager, start_order, wait_for
 from tools.engine import import_tiny_image
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import DockerSettings
@@ -84,15 +84,15 @@ class Bench:
             await asyncio.to_thread(self.run_by_hand, keys, seconds)
         else:
             self.order(keys, seconds)
-        await until(lambda: self._engine.started.keys() >= set(keys), "all have started")
+        await wait_for(lambda: self._engine.started.keys() >= set(keys), "all have started")
         if seconds == SHORT:
-            await until(self._is_empty, "all are gone")
+            await wait_for(self._is_empty, "all are gone")
             took = time.time() - began
         else:
             took = max(self._engine.started[key] for key in keys) - began
         used = self._processor_seconds(by_hand=by_hand) - used
         await asyncio.to_thread(self._remove_all)
-        await until(lambda: not self._manager.live(), "the manager has seen that")
+        await wait_for(lambda: not self._manager.live(), "the manager has seen that")
         return 1e3 * took / AT_ONCE, 1e3 * used / AT_ONCE
 
     def _processor_seconds(self, *, by_hand: bool) -> float:

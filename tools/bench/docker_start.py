@@ -28,7 +28,7 @@ from tools.bench.machines import (
     docker_engine,
     machine_manager,
     start_order,
-    until,
+    wait_for,
 )
 from tools.engine import import_tiny_image
 from vacnet.config.model import Model, Target
@@ -95,7 +95,7 @@ async def _config(manager: MachineManager, engine: Engine, target: Target) -> di
     """Make one machine, untimed, and return how to create a container like it."""
     longer = msgspec.structs.replace(target, container_command="/bin/top")
     started = asyncio.create_task(_start_machine(manager, engine, longer))
-    await until(lambda: any(view.state == "running" for view in manager.live()), "the first machine runs")
+    await wait_for(lambda: any(view.state == "running" for view in manager.live()), "the first machine runs")
     found: dict[str, Any] = engine.api.inspect_container(engine.machines()[0])
     manager.stop(manager.live()[0].uuid, "measured")
     await started
@@ -125,5 +125,5 @@ async def _start_machine(manager: MachineManager, engine: Engine, target: Target
     key, began = str(uuid.uuid4()), time.time()
     manager.start(start_order(key, target))
     took = await engine.milliseconds(key, began)
-    await until(lambda: not manager.live() and not engine.machines(), "it has ended and is forgotten")
+    await wait_for(lambda: not manager.live() and not engine.machines(), "it has ended and is forgotten")
     return took

@@ -6,13 +6,14 @@ import asyncio
 import os
 import sys
 import tempfile
-import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from pathlib import Path
 
 from tests.engines.dockerd import private_docker
 from tools.bench.programs import why_missing
+from tools.waiting import eventually
 from vacnet.agent.events import StartMachine, Ticket
 from vacnet.config.model import Target
 from vacnet.factory.drivers import AnyDriver
@@ -25,6 +26,9 @@ FACTORY = "bench.example.org"
 PATIENCE_SECONDS = 60.0
 PAUSE_SECONDS = 0.005
 _LIFETIME_SECONDS = 3600
+
+wait_for = partial(eventually, seconds=PATIENCE_SECONDS, poll_seconds=PAUSE_SECONDS, in_thread=True)
+"""Waits for a condition that may ask an engine."""
 
 
 @contextmanager
@@ -102,18 +106,5 @@ class StartTimes:
 
     async def milliseconds(self, key: str, began: float) -> float:
         """Wait until a machine was started and return how long that took."""
-        await until(lambda: key in self.started, "the engine has told of the start")
+        await wait_for(lambda: key in self.started, "the engine has told of the start")
         return (self.started[key] - began) * 1e3
-
-
-async def until(condition: Callable[[], bool], what: str) -> None:
-    """Wait for a condition, which may ask an engine.
-
-    Raises:
-        TimeoutError: it did not hold within a minute.
-    """
-    end = time.monotonic() + PATIENCE_SECONDS
-    while not await asyncio.to_thread(condition):
-        if time.monotonic() > end:
-            raise TimeoutError(f"waited {PATIENCE_SECONDS:g} s in vain until {what}")
-        await asyncio.sleep(PAUSE_SECONDS)

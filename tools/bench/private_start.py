@@ -23,7 +23,7 @@ import structlog
 from msgspec.structs import replace
 
 from tools.bench.figure import Figure, pss_mib
-from tools.bench.machines import FACTORY, Script, machine_manager, start_order, until
+from tools.bench.machines import FACTORY, Script, machine_manager, start_order, wait_for
 from tools.bench.programs import why_missing
 from vacnet.config.model import Model, Network, Target
 from vacnet.config.sections import ProcessSettings
@@ -99,10 +99,10 @@ async def _rounds(state: Path) -> dict[str, list[Start]]:
 async def _run_machine(manager: MachineManager, state: Path, target: Target) -> Start:
     called = time.time()
     manager.start(start_order(str(uuid.uuid4()), target))
-    await until(lambda: bool(manager.live()), "it is known")
+    await wait_for(lambda: bool(manager.live()), "it is known")
     home = state / "machines" / manager.live()[0].id
     began = home / "joboutputs" / "began"
-    await until(began.exists, "it has begun")
+    await wait_for(began.exists, "it has begun")
     saved = json.loads((home / processes.FOLDER / processes.SUPERVISOR).read_bytes())
     below = processes.descendants(saved["pid"], processes.table())
     figures = Start(
@@ -111,5 +111,5 @@ async def _run_machine(manager: MachineManager, state: Path, target: Target) -> 
         pss_mib(saved["pid"], *(one.pid for one in below)),
     )
     os.kill(saved["payload_pid"], signal.SIGKILL)
-    await until(lambda: not manager.live(), "it has ended and is forgotten")
+    await wait_for(lambda: not manager.live(), "it has ended and is forgotten")
     return figures

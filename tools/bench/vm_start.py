@@ -25,7 +25,7 @@ from tests.engines.libvirtd import Libvirt, library
 from tests.engines.network_of import network_of
 from tests.guest.sector import disk
 from tools.bench.figure import Figure, quantiles
-from tools.bench.machines import FACTORY, Script, StartTimes, machine_manager, start_order, until
+from tools.bench.machines import FACTORY, Script, StartTimes, machine_manager, start_order, wait_for
 from tools.bench.programs import why_missing
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import LibvirtSettings
@@ -141,9 +141,9 @@ async def _start_machine(manager: MachineManager, starts: Starts) -> tuple[float
     took = await starts.milliseconds(key, began)
     domain = starts.connection.lookupByUUIDString(key)
     xml = domain.XMLDesc(starts.library.VIR_DOMAIN_XML_INACTIVE)
-    await until(lambda: any(view.state == "running" for view in manager.live()), "the manager knows it")
+    await wait_for(lambda: any(view.state == "running" for view in manager.live()), "the manager knows it")
     domain.destroy()
-    await until(lambda: not manager.live() and not starts.connection.listAllDomains(0), "it is forgotten")
+    await wait_for(lambda: not manager.live() and not starts.connection.listAllDomains(0), "it is forgotten")
     return took, xml
 
 

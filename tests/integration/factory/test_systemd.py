@@ -12,7 +12,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -112,12 +111,27 @@ def told(directory: Path) -> Iterator[socket.socket]:
 
 def _until_told(told: socket.socket, line: str) -> list[str]:
     """Return the datagram with this line, past others."""
-    end = time.monotonic() + PATIENCE_SECONDS
-    while time.monotonic() < end:
-        lines = told.recv(4096).decode().splitlines()
-        if line in lines:
-            return lines
-    raise TimeoutError(f"{line} was not told")
+    lines: list[str] = []
+
+    def is_told() -> bool:
+        lines[:] = told.recv(4096).decode().splitlines()
+        return line in lines
+
+    until(is_told, PATIENCE_SECONDS, f"{line} is told", poll_seconds=0)
+    return lines
+
+
+def _until_status(told: socket.socket, is_wanted: Callable[[str], object], what: str) -> str:
+    """Return the first status line that is wanted, past others."""
+    status = ""
+
+    def is_told() -> object:
+        nonlocal status
+        status = next(line for line in _until_told(told, "WATCHDOG=1") if line.startswith("STATUS="))
+        return is_wanted(status)
+
+    until(is_told, PATIENCE_SECONDS, what, poll_seconds=0)
+    return status
 
 
 @pytest.fixture
@@ -157,21 +171,15 @@ def test_a_reload_is_told_from_its_begin_to_its_end(factory: Member, told: socke
 def test_the_status_line_says_who_drains_it_and_why(factory: Member, told: socket.socket) -> None:
     _until_told(told, "READY=1")
     factory.client().drain(DrainOrder(reason="new kernel", who="anna"))
-    end = time.monotonic() + PATIENCE_SECONDS
-    status = ""
-    while "new kernel" not in status and time.monotonic() < end:
-        lines = _until_told(told, "WATCHDOG=1")
-        status = next(line for line in lines if line.startswith("STATUS="))
+    status = _until_status(told, lambda line: "new kernel" in line, "the status has the reason")
     assert "new kernel" in status
     assert re.search(r"; \d \D+ 1 \D+$", status)
 
 
 @pytest.mark.slow
 def test_the_status_line_counts_machines_as_they_come(factory: Member, told: socket.socket) -> None:
-    status, two_of_one = "", re.compile(r"STATUS=2 \D+ 1 \D+")
-    end = time.monotonic() + PATIENCE_SECONDS
-    while not two_of_one.fullmatch(status) and time.monotonic() < end:
-        status = next(line for line in _until_told(told, "WATCHDOG=1") if line.startswith("STATUS="))
+    two_of_one = re.compile(r"STATUS=2 \D+ 1 \D+")
+    status = _until_status(told, two_of_one.fullmatch, "the status counts two machines")
     assert two_of_one.fullmatch(status)
 
 

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
+from tools.waiting import until
 from vacnet.api.answers import HoldOrder, StopOrder
 from vacnet.api.client import ClientError
 from vacnet.cli import simulated_space
@@ -63,14 +64,16 @@ def test_the_end_of_a_simulation_is_no_trouble_of_a_host():
 
 def wait_for_warning(source):
     """Ask for the space as the dashboard does, until it has a warning. Return the longest wait."""
-    longest, give_up = 0.0, time.monotonic() + 60.0
-    while (asked := time.monotonic()) < give_up:
+    waits = []
+
+    def has_warning():
+        asked = time.monotonic()
         warnings = source.space().warnings
-        longest = max(longest, time.monotonic() - asked)
-        if warnings:
-            return longest
-        time.sleep(0.02)  # between two samples of a simulation that runs by itself
-    raise AssertionError("no warning")
+        waits.append(time.monotonic() - asked)
+        return warnings
+
+    until(has_warning, 60.0, "the space has a warning", poll_seconds=0.02)
+    return max(waits)
 
 
 def test_a_target_with_work_fills_the_space():

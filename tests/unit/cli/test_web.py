@@ -11,6 +11,7 @@ from aiohttp import ClientSession, WSMsgType
 from tests import wording
 from tests.support.canned_factory import answering, answers
 from tools.space.space import free_ports
+from tools.waiting import eventually
 from vacnet import ports
 from vacnet.api.client import Client
 from vacnet.cli.web import VISITORS_MAX, DashboardServer, serve
@@ -95,8 +96,9 @@ async def test_a_visitor_sees_the_screen_and_its_process_ends_when_it_leaves():
                 seen += message.data if isinstance(message.data, bytes) else message.data.encode()
             assert site.visitors == 1
             assert f"\x1b]11;{LIGHT.paper}\a".encode() in seen
-        while site.visitors:  # noqa: ASYNC110 (there is no event)
-            await asyncio.sleep(0.01)
+        await eventually(
+            lambda: not site.visitors, "the visitor has left", PATIENCE_SECONDS, poll_seconds=0.01
+        )
 
 
 @pytest.mark.medium

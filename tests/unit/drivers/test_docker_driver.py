@@ -13,6 +13,7 @@ from tests import wording
 from tests.builders import make_settings
 from tests.unit.drivers.docker_samples import ended, spec_in
 from tests.unit.drivers.toy_docker import toy_docker
+from tools.waiting import eventually
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import AwayError
 from vacnet.drivers.docker import driver, status
@@ -316,9 +317,7 @@ async def test_unexpected_errors_end_no_loop_and_are_logged_once(tmp_path):
             ("hold disks", docker._enforce_disk_limits),
         ):
             docker._run(what, job)
-        async with asyncio.timeout(60):
-            while min(engine.asked.values()) <= FAILURES:  # noqa: ASYNC110 (what is waited for has no event)
-                await asyncio.sleep(0.001)
+        await eventually(lambda: min(engine.asked.values()) > FAILURES, "each loop has gone on", 60)
         await docker.close()
     failed = [line["doing"].partition(" ")[0] for line in logs if line["event"] == "engine.round-failed"]
     assert sorted(failed) == ["copy", "measure", "measure"]

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from tests.unit.factory.test_control_server import QUIET, SPACE, Canned, Ordered
+from tools.waiting import eventually
 from vacnet import ports
 from vacnet.factory.control import server
 from vacnet.factory.control.server import ControlServer
@@ -103,8 +104,9 @@ async def test_a_client_that_does_not_read_its_answer_is_disconnected(site):
     site.answers.__class__ = _Verbose
     reader, writer = await site.connect(ASK)
     await reader.readline()
-    while site.connected:  # noqa: ASYNC110 (no event tells of it)
-        await asyncio.sleep(0.01)
+    await eventually(
+        lambda: not site.connected, "no client is connected", PATIENCE_SECONDS, poll_seconds=0.01
+    )
     assert len(await _rest(reader)) < LARGE
     writer.close()
 
@@ -112,16 +114,21 @@ async def test_a_client_that_does_not_read_its_answer_is_disconnected(site):
 async def test_a_client_over_the_limit_is_refused_and_a_later_one_is_served(site, monkeypatch):
     monkeypatch.setattr(ports, "REQUEST_SECONDS", PATIENCE_SECONDS)
     held = [await site.connect(HALF["half a body"]) for _ in range(FEW)]
-    while len(site.control.port.admitted) < FEW:  # noqa: ASYNC110 (no event tells of it)
-        await asyncio.sleep(0.01)
+    await eventually(
+        lambda: len(site.control.port.admitted) >= FEW,
+        "all are admitted",
+        PATIENCE_SECONDS,
+        poll_seconds=0.01,
+    )
     reader, writer = await site.connect(ASK)
     answer = await _rest(reader)
     assert answer.startswith(b"HTTP/1.1 503 ")
     assert b"control.too-many" in answer
     for _, other in (*held, (reader, writer)):
         other.close()
-    while site.connected:  # noqa: ASYNC110 (no event tells of it)
-        await asyncio.sleep(0.01)
+    await eventually(
+        lambda: not site.connected, "no client is connected", PATIENCE_SECONDS, poll_seconds=0.01
+    )
     assert await site.is_served()
 
 
@@ -142,8 +149,9 @@ async def test_ten_thousand_connections_do_not_exceed_the_limit(site, many_files
         for _, writer in crowd:
             writer.transport.abort()
     assert 0 < most <= 2 * FEW
-    while site.connected:  # noqa: ASYNC110 (no event tells of it)
-        await asyncio.sleep(0.01)
+    await eventually(
+        lambda: not site.connected, "no client is connected", PATIENCE_SECONDS, poll_seconds=0.01
+    )
     assert await site.is_served()
 
 
@@ -161,8 +169,9 @@ async def test_streams_have_no_time_limit_but_their_number_is_limited(site):
     assert await site.is_served()
     for _, other in listening:
         other.transport.abort()
-    while site.control.port.lasting:  # noqa: ASYNC110 (no event tells of it)
-        await asyncio.sleep(0.01)
+    await eventually(
+        lambda: not site.control.port.lasting, "no stream is left", PATIENCE_SECONDS, poll_seconds=0.01
+    )
     again, writer = await site.connect(LISTEN)
     assert await again.readuntil(f"seconds={QUIET}".encode())
     writer.transport.abort()

@@ -15,6 +15,7 @@ import msgspec
 import pytest
 
 from tests import wording
+from tools.waiting import eventually
 from vacnet.api.answers import (
     DecisionState,
     DrainOrder,
@@ -325,9 +326,7 @@ async def test_a_socket_that_somebody_removes_is_made_again(tmp_path, monkeypatc
     made = ControlServer(path, "no-such-group", Canned(), Ordered())
     await made.start()
     path.unlink()
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not path.exists():  # noqa: ASYNC110 (the server makes it)
-            await asyncio.sleep(0.001)
+    await eventually(path.exists, "the socket is back", PATIENCE_SECONDS)
     assert await asyncio.to_thread(Client(path).space) == SPACE
     await made.close()
     assert _names(tmp_path) == []

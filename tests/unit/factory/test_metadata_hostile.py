@@ -14,6 +14,7 @@ import structlog
 from tests import wording
 from tests.unit.factory.metadata_service import FIRST, SECOND, running_service
 from tests.unit.machines.metadata_samples import resident
+from tools.waiting import eventually
 from vacnet import ports
 from vacnet.factory import metadata_server
 from vacnet.machines import uploads
@@ -124,8 +125,7 @@ async def test_who_never_reads_the_answer_is_closed_all_the_same(service, monkey
     reader, writer = await asyncio.open_connection("127.0.0.1", service.port, local_addr=(FIRST, 0))
     writer.write(request("GET /latest/user-data"))
     await reader.readexactly(1)
-    while service.admitted:  # noqa: ASYNC110 (the end of a connection has no event here)
-        await asyncio.sleep(0.001)
+    await eventually(lambda: not service.admitted, "the connection has ended")
     writer.close()
 
 

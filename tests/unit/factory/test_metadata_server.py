@@ -15,6 +15,7 @@ import pytest
 from tests import wording
 from tests.unit.factory.metadata_service import FIRST, NOBODY, SECOND, running_service
 from tests.unit.machines.metadata_samples import USER_DATA, resident
+from tools.waiting import eventually
 from vacnet import ports
 from vacnet.factory import metadata_server
 from vacnet.factory.metadata_server import MetadataServer
@@ -94,13 +95,11 @@ async def test_a_body_that_is_broken_off_is_no_file_and_holds_up_nobody(service)
     _, writer = await asyncio.open_connection("127.0.0.1", service.port, local_addr=(FIRST, 0))
     writer.write(b"PUT /joboutputs/log HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\nhalf")
     home = service.machines[FIRST].spec.directory
-    while not list(home.glob(".incoming-*")):  # noqa: ASYNC110 (a file has no event)
-        await asyncio.sleep(0.001)
+    await eventually(lambda: list(home.glob(".incoming-*")), "the upload has begun")
     for by in (FIRST, SECOND):
         assert (await service.ask("/joboutputs/heartbeat", method="PUT", data=b"", by=by))[0] == 201
     writer.close()
-    while list(home.glob(".incoming-*")):  # noqa: ASYNC110 (the same)
-        await asyncio.sleep(0.001)
+    await eventually(lambda: not list(home.glob(".incoming-*")), "the partial file is gone")
     assert [path.name for path in service.outputs().iterdir()] == ["heartbeat"]
 
 
@@ -129,8 +128,7 @@ async def test_a_machine_that_has_all_its_connections_at_work_gets_no_more(servi
     ]
     for _, writer in busy:
         writer.write(head)
-    while len(service.admitted) < len(busy):  # noqa: ASYNC110 (no event)
-        await asyncio.sleep(0.001)
+    await eventually(lambda: len(service.admitted) >= len(busy), "all are admitted")
     assert (await service.ask("/"))[0] == 429
     assert (await service.ask("/", by=SECOND))[0] == 200
     for _, writer in busy:
@@ -172,8 +170,7 @@ async def test_the_hops_of_a_token_are_one(service, monkeypatch):
 
     monkeypatch.setattr(ports.Connection, "connection_lost", lost)
     await service.ask("/latest/api/token", method="PUT", headers={TTL_HEADER: "60"})
-    while not hops:  # noqa: ASYNC110 (the end of a connection has no event here)
-        await asyncio.sleep(0.001)
+    await eventually(lambda: hops, "the connection has ended")
     assert hops == [1]
 
 
@@ -243,8 +240,7 @@ async def test_who_never_ends_is_closed_and_leaves_nothing(service, monkeypatch)
     head = b"PUT /joboutputs/log HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n"
     await service.raw(head + b"drip")
     home = service.machines[FIRST].spec.directory
-    while list(home.glob(".incoming-*")):  # noqa: ASYNC110 (a file has no event)
-        await asyncio.sleep(0.001)
+    await eventually(lambda: not list(home.glob(".incoming-*")), "the partial file is gone")
     assert list(service.outputs().iterdir()) == []
     assert not service.admitted
 

@@ -16,6 +16,7 @@ from tests.unit.fetch.fetch_samples import raises
 from tests.unit.fetch.fetch_servers import serving
 from tests.unit.fetch.image_samples import Source, raw_image, site
 from tests.unit.machines.metadata_samples import resident
+from tools.waiting import eventually
 from vacnet.fetch import image_cache
 from vacnet.machines import uploads
 from vacnet.machines.uploads import Outputs, UploadError
@@ -42,8 +43,7 @@ async def _half(here, server):
         return (await here.cache.hold(target, here.machine())).path.read_bytes()
 
     task = asyncio.create_task(held())
-    while not here.has(2 * MIB - PAGE):  # noqa: ASYNC110 (progress has no event)
-        await asyncio.sleep(0.001)
+    await eventually(lambda: here.has(2 * MIB - PAGE), "half of the image is here")
     return task
 
 

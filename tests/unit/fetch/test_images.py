@@ -9,6 +9,7 @@ import pytest
 from tests.unit.fetch.fetch_samples import raises, raises_recorded, record
 from tests.unit.fetch.fetch_servers import answer, says, serving, silent_port
 from tests.unit.fetch.image_samples import Source, qcow2_image, raw_image, sha256, site
+from tools.waiting import eventually
 from vacnet.fetch import http, image_cache
 from vacnet.fetch.image_download import NO_VALIDATOR_SECONDS
 from vacnet.fetch.images import CONFIRM_SECONDS
@@ -124,15 +125,13 @@ async def test_callers_get_the_progress_while_the_download_continues(tmp_path):
         target = here.target(server.url())
         with raises_recorded("image.downloading"):
             await here.cache.hold(target, here.machine())
-        while not here.has(50_000):  # noqa: ASYNC110 (progress has no event)
-            await asyncio.sleep(0.001)
+        await eventually(lambda: here.has(50_000), "a part of the image is here")
         with raises("image.downloading") as caught:
             await here.cache.hold(target, here.machine())
         record(caught.value.problem, r"[\d.]+ KiB(?= of)")
         assert source.gate is not None
         source.gate.set()
-        while here.under_way():  # noqa: ASYNC110 (the same)
-            await asyncio.sleep(0.001)
+        await eventually(lambda: not here.under_way(), "the download has ended")
         held = await here.cache.hold(target, here.machine())
         assert held.path.read_bytes() == BODY
     assert len(server.requests) == 1
@@ -208,8 +207,10 @@ async def test_two_are_fetched_at_a_time_and_room_is_kept_for_both(tmp_path):
             asyncio.create_task(here.cache.hold(here.target(server.url(path)), here.machine(n)))
             for n, path in enumerate(bodies)
         ]
-        while sum(bool(progress.received_bytes) for progress in here.under_way()) < 2:  # noqa: ASYNC110
-            await asyncio.sleep(0.001)
+        await eventually(
+            lambda: sum(bool(progress.received_bytes) for progress in here.under_way()) >= 2,
+            "two downloads have begun",
+        )
         assert len(asked) == 2
         gate.set()
         ended = await asyncio.gather(*holding, return_exceptions=True)
@@ -382,8 +383,7 @@ async def test_an_image_evicted_while_its_renewal_is_queued_is_downloaded_again(
         here.wall.now += CONFIRM_SECONDS + 1
         async with here.cache._download_slots, here.cache._download_slots:  # two other downloads
             holding = asyncio.create_task(here.cache.hold(target, here.machine(1)))
-            while not here.under_way():  # noqa: ASYNC110 (what is waited for has no event)
-                await asyncio.sleep(0.001)
+            await eventually(here.under_way, "the download is under way")
             here.images()[0].unlink()
         assert (await holding).path.read_bytes() == BODY
     assert source.sent == [0, 0]
@@ -418,8 +418,12 @@ async def test_a_factory_killed_in_the_middle_of_a_download_goes_on_with_it(tmp_
     async with serving(source) as server:
         command = (sys.executable, "-m", "tests.unit.fetch.image_killed", str(tmp_path), server.url())
         doomed = await asyncio.create_subprocess_exec(*command)
-        while not any(path.stat().st_size > 50_000 for path in (tmp_path / "images").glob("*.part")):  # noqa: ASYNC110 (a file has no event)
-            await asyncio.sleep(0.01)
+        await eventually(
+            lambda: any(path.stat().st_size > 50_000 for path in (tmp_path / "images").glob("*.part")),
+            "the other process has a part of the image",
+            120,
+            poll_seconds=0.01,
+        )
         doomed.kill()
         await doomed.wait()
         source.gate = None
