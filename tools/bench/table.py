@@ -22,7 +22,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "gossip-cpu": (),
     "decide": (),
     "gossip-real": ("serf",),
-    "staying": ("redis", "workers", "bwrap"),
+    "long-running": ("redis", "workers", "bwrap"),
     "many-queues": ("redis",),
     "workers": ("redis", "slurm", "htcondor", "workers"),
     "ci-runners": ("gitea", "bwrap"),

@@ -32,7 +32,7 @@ WORK_SECONDS = 5
 """The default, which the examples keep."""
 PAUSE_SECONDS = 0.2
 """Asking the factories more often would take the processors from what is measured."""
-STAYING = ("rq", "celery")
+LONG_RUNNING = ("rq", "celery")
 """Their workers are the library's own, which finish their job when stopped and do not hand it back."""
 SHORT_STAY = "idle_seconds = 8\n"
 """Each part waits for a site without workers, which would otherwise take two minutes."""
@@ -56,11 +56,13 @@ def measure(_seconds: float) -> Iterator[Figure]:
             "slurm": Slurm(site, FACTORIES),
             "htcondor": HTCondor(site),
         }
-        settings = (one.settings + (SHORT_STAY if name in STAYING else "") for name, one in queues.items())
+        settings = (
+            one.settings + (SHORT_STAY if name in LONG_RUNNING else "") for name, one in queues.items()
+        )
         site.start("\n".join(settings), FACTORIES)
         submitters = {name: queue.submit for name, queue in queues.items()}
         jobs = Jobs(site)
-        for part in (_starts, _running_dry, _stops, _stops_of_staying):
+        for part in (_starts, _running_dry, _stops, _stops_of_long_running):
             yield from part(site, jobs, submitters)
 
 
@@ -100,7 +102,7 @@ def _running_dry(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Fig
     site.wait(is_over, "all jobs are done")
     for name in submitters:
         machines = [one for one in site.machines(name) if one.created >= int(began)]
-        if name in STAYING:  # they do not say whether they had a job
+        if name in LONG_RUNNING:  # they do not say whether they had a job
             yield Figure(f"{name}: machines", len(machines), "", BURST, f"for {BURST} jobs")
             continue
         useless = [one.created for one in machines if one.outcome != "ok"]
@@ -127,7 +129,7 @@ def _stop_in_mid_job(site: Site, jobs: Jobs, submitters: Submitters) -> tuple[di
 
 def _stops(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
     """Stop each system's machine in mid-job, and see whether the job runs again."""
-    others = {name: submit for name, submit in submitters.items() if name not in STAYING}
+    others = {name: submit for name, submit in submitters.items() if name not in LONG_RUNNING}
     running, stopped = _stop_in_mid_job(site, jobs, others)
     with suppress(TimeoutError):
         site.wait(lambda: all(job.starts[1:] for job in running.values()), "all jobs run again")
@@ -138,9 +140,9 @@ def _stops(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
     site.wait(lambda: _is_idle(site), "the site is idle")
 
 
-def _stops_of_staying(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
-    """Stop workers that stay in mid-job, and see whether the job gets to its end."""
-    running, _ = _stop_in_mid_job(site, jobs, {name: submitters[name] for name in STAYING})
+def _stops_of_long_running(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
+    """Stop long-running workers in mid-job, and see whether the job gets to its end."""
+    running, _ = _stop_in_mid_job(site, jobs, {name: submitters[name] for name in LONG_RUNNING})
     time.sleep(LAST_SECONDS)
     jobs.let_end()
     site.wait(lambda: _is_idle(site), "the site is idle")

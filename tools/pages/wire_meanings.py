@@ -104,7 +104,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "jobs_served": ("jobs", "that machines were started for; only differences have a meaning"),
         "jobs_unproven": (
             "jobs",
-            "those of them whose machines have no verdict yet, or that staying workers can run",
+            "those of them whose machines have no verdict yet, or that long-running workers can run",
         ),
         "jobs_set_aside": ("jobs", "the part of the count that machines could not take, in this window"),
         "unneeded": ("tenths", "of this host that each other target cannot use, added up"),

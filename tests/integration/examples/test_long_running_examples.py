@@ -1,4 +1,4 @@
-"""The examples whose workers stay, with each library's own command on a real factory."""
+"""The examples of long-running workers, with each library's own command on a real factory."""
 
 from __future__ import annotations
 

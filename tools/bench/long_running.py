@@ -34,8 +34,8 @@ PATIENCE_SECONDS = 900.0
 
 def measure(_seconds: float) -> Iterator[Figure]:
     """Run a steady flow, single tasks without a worker, and a burst."""
-    if problem := "; ".join(filter(None, map(why_missing, BENCHES["staying"]))):
-        yield Figure("staying", math.nan, "", None, f"not measured: {problem}")
+    if problem := "; ".join(filter(None, map(why_missing, BENCHES["long-running"]))):
+        yield Figure("long-running", math.nan, "", None, f"not measured: {problem}")
         return
     with only_loopback():
         yield from _steady_flow()
