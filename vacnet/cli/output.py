@@ -162,7 +162,8 @@ def parse_time(text: str, now: datetime, *, past: bool) -> float:
         times = _day(text, now) or _times_of_day(text, now, -_DAY if past else _DAY) or _date(text)
     moments = [moment for at in times for moment in _unix_times(at)]
     if not moments:
-        remedy = "use a form such as 18:00, 2h, 2026-11-24 or 2026-11-24T18:00"
+        days = "2026-11-24 or 2026-11-24T18:00" if past else "3d or YYYY-MM-DDTHH:MM"
+        remedy = f"use a form such as 18:00, 2h, {days}"
         raise TimeError("time.invalid", f"{text!r} is not a valid time", remedy)
     fitting = [moment for moment in moments if (moment <= now.timestamp()) is past]
     if not fitting:

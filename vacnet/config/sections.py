@@ -73,10 +73,10 @@ def _benchmark(value: object) -> tuple[str, object]:
 
 
 _UNIX_TIME = Check(
-    "a Unix timestamp, or a date and time with a time zone, such as 2026-12-24T18:00:00Z (unquoted)",
+    "a Unix timestamp, or a date and time with a time zone, such as 2030-12-24T18:00:00Z (unquoted)",
     _unix_seconds,
     integer(0, TIME_MAX).from_pipe,
-).called("a time such as `2026-12-24T18:00:00Z` without quotes, or Unix seconds")
+).called("a time such as `2030-12-24T18:00:00Z` without quotes, or Unix seconds")
 _BENCHMARK = Check(
     "a table with the HEPscore23 or HS06 score, such as { HEPscore23 = 17.2 }, or {} for none", _benchmark
 ).called("a table such as `{ HEPscore23 = 17.2 }`")

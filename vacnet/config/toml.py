@@ -166,7 +166,7 @@ _COMMON_MISTAKES = {
         "toml.number", "write numbers like 1000 or 0.5"
     ),
     rf"=[ \t]*\d+[-:/]\d[-:/.\d TZ+]*{_VALUE_ENDS}": Problem(
-        "toml.date", "write a date and time like 2026-12-24T18:00:00Z"
+        "toml.date", "write a date and time like 2030-12-24T18:00:00Z"
     ),
 }
 """Patterns for common mistakes in a line."""

@@ -88,7 +88,7 @@ def drain(
     Args:
         hosts: Hosts to drain, given as factory names or ranges; default: this host.
         reason: Why you are draining the host, to be shown on all hosts, in logs and in workers' outcomes.
-        by: Deadline for running workers: 18:00, 2h or 2026-11-24T18:00. Workers are notified immediately.
+        by: Deadline for running workers: 18:00, 2h, 3d or YYYY-MM-DDTHH:MM. Workers are notified immediately.
         now: Ask all workers to exit now, and kill any that are still running after their grace period.
         until_reboot: End the drain when the host has been rebooted.
         wait: Wait until no worker is running.
