@@ -1,4 +1,4 @@
-"""Workers that stay, in simulation: vacnet beside a model of KEDA with its documented defaults.
+"""long-running workers, in simulation: vacnet beside a model of KEDA with its documented defaults.
 
 Both get the same jobs, workers and processors. The model is kinder than Kubernetes: a pod is placed at once,
 and one that is removed may finish its job.

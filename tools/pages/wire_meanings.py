@@ -112,7 +112,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             "",
             (
                 "bit 0: the host is unfit for the target, and asks last; bit 1: it is unfit or doubted; "
-                "bit 2: workers that stay have taken or finished a job since the answer before"
+                "bit 2: long-running workers have taken or finished a job since the answer before"
             ),
         ),
         "use": ("", "what the target has had on this factory; left out while shares have no memory"),
@@ -128,7 +128,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "restarts": ("", "how often a restart of the target was ordered: the highest number in any row"),
         "outdated": (
             "machines",
-            "workers that stay and spare machines which are to be replaced, until they end",
+            "long-running workers and spare machines which are to be replaced, until they end",
         ),
         "on_trial": ("machines", "successors that have yet to show that they work"),
         "passed": ("machines", "successors that have shown it, and have not failed since"),
