@@ -36,6 +36,7 @@ class Client(ABC):
 
     awaits_management: bool = False
     """Whether the broker has answered the last question, but its management API has not."""
+    can_share: bool = False
     is_shared: bool = False
     """Whether other queues use its connection too. That is then repaired and renewed without `close`."""
 

@@ -79,25 +79,30 @@ class Poller:
         has_moved = False
         if self._client and is_old:
             with suppress(UnavailableError):
-                count = await self._ask(seconds)
-                if self._client.is_shared or time.monotonic() < self._connected_at + RECONNECT_SECONDS:
+                count = await self._ask(self._client, seconds)
+                if self._keeps_connection(self._client):
                     return count
                 has_moved = count.has_moved  # only the old connection knows what has happened meanwhile
                 await self._client.close()
         self._connected_at = time.monotonic()
-        count = await self._ask(seconds)
-        return replace(count, has_moved=has_moved or count.has_moved)
-
-    async def _ask(self, seconds: float) -> Count:
         if self._client is None:
             self._client = await self._files.run("the client and its certificates", self._make_client)
         await self._client.share(is_allowed=self._may_share)
+        count = await self._ask(self._client, seconds)
+        return replace(count, has_moved=has_moved or count.has_moved)
+
+    def _keeps_connection(self, client: Client) -> bool:
+        if client.is_shared != (self._may_share and client.can_share):
+            return False
+        return client.is_shared or time.monotonic() < self._connected_at + RECONNECT_SECONDS
+
+    async def _ask(self, client: Client, seconds: float) -> Count:
         try:
             async with asyncio.timeout(seconds):
-                return await self._client.count()
+                return await client.count()
         except Exception as error:  # noqa: BLE001 (libraries raise anything if a server answers nonsense)
-            self.is_management_at_fault = self._client.awaits_management
-            if not self._client.is_shared:
+            self.is_management_at_fault = client.awaits_management
+            if not client.is_shared:
                 await self._drop_client()
             if self.is_management_at_fault and isinstance(error, TimeoutError):
                 raise UnavailableError(_MANAGEMENT_HANGS) from None

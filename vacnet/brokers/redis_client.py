@@ -51,6 +51,8 @@ class _Snapshot(msgspec.Struct, frozen=True):
 class RedisClient(Client):
     """A `Client` for all kinds of queues on Redis."""
 
+    can_share = True
+
     def __init__(self, queue: Queue, server: Server, ca_file: str, on_change: Callable[[], None]) -> None:
         self._server, self._ca_file = server, ca_file
         self._pipeline: RedisPipeline | None = None

@@ -192,6 +192,16 @@ async def test_a_queue_has_its_own_connection_only_while_it_has_workers(site, qu
     site.wait(lambda: connections(redis) == 1, "its own connection is closed")
 
 
+async def test_a_job_that_the_last_worker_took_at_once_is_seen_when_the_queue_begins_to_share(queue, redis):
+    jobs = queue("jobs")
+    jobs.may_share = False
+    await jobs.count()
+    redis.run("lpush", "jobs", "job")
+    redis.run("rpop", "jobs")
+    jobs.may_share = True
+    assert await jobs.count() == Count(0, has_moved=True)
+
+
 async def test_a_job_that_arrives_during_the_first_poll_after_a_failure_is_announced(
     queue, redis, monkeypatch
 ):
