@@ -31,6 +31,17 @@ WRONG_PASSWORD = Problem(
     "the user name or password is wrong or missing",
     "correct it in the queue's url, or in the variable that the url refers to",
 )
+MISTAKES = {
+    "queue.wrong-password",
+    "queue.no-password-needed",
+    "queue.forbidden",
+    "queue.no-database",
+    "queue.no-virtual-host",
+    "queue.bad-file",
+    "queue.status",
+    "tls.untrusted",
+}
+"""Unlike after an outage, applications may well be using a server that fails in one of these ways."""
 _CHECK_PORT = "check the port, and whether the server expects TLS (rediss://, amqps://)"
 
 

@@ -43,6 +43,9 @@ class Client(ABC):
     async def share(self, *, is_allowed: bool) -> None:  # noqa: B027 (most cannot)
         """Use one connection with other queues, if it can. It may then miss jobs that are taken at once."""
 
+    async def watch_for_return(self) -> None:  # noqa: B027 (most cannot)
+        """Move to the shared connection, if it can, and report a change once the server answers."""
+
     @abstractmethod
     async def count(self) -> Count:
         """Connect if necessary, and ask. After any error, the caller calls `close` unless `is_shared`."""

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
+from vacnet.brokers.connections import MISTAKES
 from vacnet.brokers.counts import Count
 from vacnet.brokers.poller import Poller
 from vacnet.config.queue import Queue, Service
@@ -19,17 +20,6 @@ from vacnet.problems import Problem
 
 STRANDED_POLLS = 6
 """Jobs at another address are reported once none was taken for this many polls."""
-_MISTAKES = {
-    "queue.wrong-password",
-    "queue.no-password-needed",
-    "queue.forbidden",
-    "queue.no-database",
-    "queue.no-virtual-host",
-    "queue.bad-file",
-    "queue.status",
-    "tls.untrusted",
-}
-"""Unlike after an outage, applications may well be using a server that fails in one of these ways."""
 
 
 class _Backlog(msgspec.Struct):
@@ -95,7 +85,7 @@ class Failover:
         for number, poller in enumerate(self._pollers, start=1):
             address = f"address {number} of the queue's url"
             problem = poller.problem
-            if problem and (with_outages or poller.is_management_at_fault or problem.code in _MISTAKES):
+            if problem and (with_outages or poller.is_management_at_fault or problem.code in MISTAKES):
                 yield problem.about(f"no job count from {address}")
             elif poller in self._backlogs and self._backlogs[poller].is_stranded:
                 text = f"jobs are waiting at {address}, but new workers connect to address {used}"

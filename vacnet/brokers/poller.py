@@ -11,7 +11,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
-from vacnet.brokers.connections import RECONNECT_SECONDS, explain, invalid
+from vacnet.brokers.connections import MISTAKES, RECONNECT_SECONDS, explain, invalid
 from vacnet.brokers.counts import Client, Count
 from vacnet.config.queue import Queue, Server, Service
 from vacnet.config.values import RefusedError
@@ -102,11 +102,13 @@ class Poller:
                 return await client.count()
         except Exception as error:  # noqa: BLE001 (libraries raise anything if a server answers nonsense)
             self.is_management_at_fault = client.awaits_management
+            is_management_hung = self.is_management_at_fault and isinstance(error, TimeoutError)
+            problem = _MANAGEMENT_HANGS if is_management_hung else explain(error)
+            if problem.code not in MISTAKES:
+                await client.watch_for_return()
             if not client.is_shared:
                 await self._drop_client()
-            if self.is_management_at_fault and isinstance(error, TimeoutError):
-                raise UnavailableError(_MANAGEMENT_HANGS) from None
-            raise UnavailableError(explain(error)) from None
+            raise UnavailableError(problem) from None
 
 
 def _make_client(queue: Queue, server: Server, ca_file: str, on_change: Callable[[], None]) -> Client:

@@ -5,7 +5,7 @@ then fails. Client tracking tells of it too, and without being asked, but it con
 different databases. So it announces new jobs, and stands in for `WATCH` only where that is forbidden.
 
 `WATCH` does not say which key has changed, so a queue with waiting workers needs a connection of its own.
-All other queues of a server share one.
+All other queues of a server share one, and so do those that wait for the end of an outage.
 """
 
 from __future__ import annotations
@@ -66,12 +66,18 @@ class RedisClient(Client):
         self._was_list_reported = False
         self._has_failed = False
         self._generation: int | None = None
-        """The pipeline's at the last count; None once a gap was reported."""
+        """The pipeline's at the last count; None if there has been none on this pipeline."""
+        self._was_gap_reported = False
+        """Once between counts is enough: a queue that keeps failing must be left to back off."""
 
     async def share(self, *, is_allowed: bool) -> None:
         if self.is_shared != is_allowed:
             await self.close()
             self.is_shared = is_allowed
+
+    async def watch_for_return(self) -> None:
+        await self.share(is_allowed=True)
+        self._join().report_when_back()
 
     async def count(self) -> Count:
         if self._has_failed and not self._layout.guesses_keys:  # so the guessed keys may not be at fault
@@ -86,7 +92,7 @@ class RedisClient(Client):
             raise
 
     async def close(self) -> None:
-        pipeline, self._pipeline = self._pipeline, None
+        pipeline, self._pipeline, self._generation = self._pipeline, None, None
         if pipeline:
             await pipeline.leave(self)
 
@@ -148,7 +154,7 @@ class RedisClient(Client):
         last, self._last = self._last, _Snapshot(lengths, await self._ends(lengths), jobs.held)
         has_moved = last is not None and self._last.has_moved_since(last, was_written=was_written)
         running = None if jobs.running is None else jobs.running + min(jobs.for_later, 1)
-        self._generation = generation
+        self._generation, self._was_gap_reported = generation, False
         return Count(jobs.waiting, running, has_moved, is_replica)
 
     async def _ends(self, lengths: dict[str, int]) -> dict[str, tuple[int, int]]:
@@ -162,6 +168,6 @@ class RedisClient(Client):
             self._on_change()
 
     def note_gap(self, generation: int) -> None:
-        if self._generation not in {None, generation}:
-            self._generation = None
+        if self._generation != generation and not self._was_gap_reported:
+            self._was_gap_reported = True
             self._on_change()

@@ -77,6 +77,11 @@ class RedisPipeline:
         if self._redis and is_old and not self._sender:
             self._lose_connection()
 
+    def report_when_back(self) -> None:
+        """Tell the listeners when the server answers: their next polls may be far away."""
+        if self._listeners and not self._recovery:
+            self._recovery = asyncio.create_task(self._recover())
+
     # --- requests ---------------------------------------------------------------------------------------
 
     async def run(self, database: int, *commands: Command) -> list[Any]:
@@ -190,11 +195,9 @@ class RedisPipeline:
 
     def _start_recovery(self) -> None:
         self.generation += 1
-        if self._listeners and not self._recovery:
-            self._recovery = asyncio.create_task(self._recover())
+        self.report_when_back()
 
     async def _recover(self) -> None:
-        """Tell the listeners when the server is back: their next polls may be far away."""
         while True:
             await asyncio.sleep(RETRY_SECONDS)
             if await self._is_back():

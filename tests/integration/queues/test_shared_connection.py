@@ -139,13 +139,45 @@ async def test_a_huge_job_does_not_stop_other_queues_from_counting_running_jobs(
     assert await count_all(huge, small) == [Count(1), Count(1, 0)]
 
 
-async def test_a_queue_that_failed_hears_when_the_server_is_back(queue, redis):
+@pytest.mark.parametrize("may_share", [True, False], ids=["without workers", "with workers"])
+@pytest.mark.parametrize("was_counted", [True, False], ids=["counted before", "never counted"])
+async def test_a_queue_that_failed_hears_when_the_server_is_back(queue, redis, may_share, was_counted):
     jobs = queue("jobs")
-    await jobs.count()
+    jobs.may_share = may_share
+    if was_counted:
+        await jobs.count()
     redis.stop()
-    assert await jobs.failure() == "queue.unreachable"
+    for _ in range(2):
+        assert await jobs.failure() == "queue.unreachable"
     redis.start()
     await jobs.changed()
+
+
+async def test_queues_with_workers_wait_on_one_connection_and_then_get_their_own_again(queue, redis):
+    queues = one, two = queue("one"), queue("two")
+    one.may_share = two.may_share = False
+    redis.stop()
+    await asyncio.gather(one.failure(), two.failure())
+    redis.start()
+    await asyncio.gather(one.changed(), two.changed())
+    assert connections(redis) == 1
+    await count_all(*queues)
+    redis.run("lpush", "one", "job")
+    redis.run("rpop", "one")
+    assert await count_all(*queues) == [Count(0, has_moved=True), Count(0)]
+
+
+async def test_a_queue_that_keeps_failing_hears_only_once_that_the_server_answers(queue, redis):
+    """Each report causes a poll, which would otherwise never back off."""
+    redis.run("set", "text", "text")
+    bad, good = queue("text"), queue("good")
+    await bad.failure()
+    await bad.changed()
+    await bad.failure()
+    await good.count()
+    redis.run("flushall")  # all queues of the connection hear of this together
+    await good.changed()
+    assert bad.changes.empty()
 
 
 async def test_a_job_is_announced_after_a_flush(queue, redis):
