@@ -22,11 +22,9 @@ from vacnet.brokers.counts import Client, Count
 from vacnet.brokers.redis_connection import Command, refusal
 from vacnet.brokers.redis_layouts import LAYOUTS
 from vacnet.brokers.redis_pipeline import RedisPipeline, shared_pipeline
+from vacnet.brokers.redis_summaries import UNREAD_SECONDS
 from vacnet.config.queue import Queue, Server
 from vacnet.machines.driver import UnavailableError
-
-UNREAD_SECONDS = 300.0
-"""After jobs were too large to read, they are only counted for this long."""
 
 
 class _Snapshot(msgspec.Struct, frozen=True):
@@ -56,7 +54,7 @@ class RedisClient(Client):
     def __init__(self, queue: Queue, server: Server, ca_file: str, on_change: Callable[[], None]) -> None:
         self._server, self._ca_file = server, ca_file
         self._pipeline: RedisPipeline | None = None
-        self._layout = LAYOUTS[queue.kind](queue, self._run)
+        self._layout = LAYOUTS[queue.kind](queue, server, self._run)
         self._lists = self._layout.lists()
         self._entrances = self._layout.entrances()
         self._on_change = on_change

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
@@ -15,6 +15,8 @@ from vacnet.brokers.connections import WRONG_PASSWORD, Link
 from vacnet.problems import Problem
 
 Command = tuple[str | bytes | float, ...]
+Run = Callable[..., Awaitable[list[Any]]]
+"""Sends commands together, and returns their replies."""
 
 _REFUSALS = {
     "without any password|no password is set": Problem(

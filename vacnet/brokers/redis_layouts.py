@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Mapping
+import time
+from collections import Counter
+from collections.abc import Mapping
 from datetime import UTC, datetime
+from functools import cached_property
 from typing import Any, Generic, TypeVar
 
 import msgspec
 
 from vacnet.brokers.counts import QueueName
-from vacnet.config.queue import Queue, QueueKind
+from vacnet.brokers.redis_connection import Run
+from vacnet.brokers.redis_summaries import SummaryReader
+from vacnet.config.queue import Queue, QueueKind, Server
 
 T = TypeVar("T")
-Run = Callable[..., Awaitable[list[Any]]]
-"""Sends commands together, and returns their replies."""
 
 READ_MAX = 2000
 """How many entries of one key are looked at, where its length does not tell enough."""
@@ -67,11 +70,11 @@ class Layout:
     guesses_keys = True
     """False after an error: a key that only some applications use for jobs may hold something else."""
 
-    def __init__(self, queue: Queue, run: Run) -> None:
+    def __init__(self, queue: Queue, server: Server, run: Run) -> None:
         prefix = queue.prefix or self.usual_prefix
         self._prefix = prefix and f"{prefix}:"
         self._names = queue.names()
-        self._run = run
+        self._server, self._run = server, run
 
     def lists(self) -> list[str]:
         """Return the lists that jobs pass through, and that nothing else changes."""
@@ -130,8 +133,8 @@ class _Unacknowledged(msgspec.Struct, array_like=True):
 class Celery(Layout):
     """A list for each priority. One hash has the tasks of all queues that are not yet acknowledged."""
 
-    def __init__(self, queue: Queue, run: Run) -> None:
-        super().__init__(queue, run)
+    def __init__(self, queue: Queue, server: Server, run: Run) -> None:
+        super().__init__(queue, server, run)
         self._prefix = queue.prefix
         self._held = _Entries(run, f"{self._prefix}unacked", _Unacknowledged)
 
@@ -195,8 +198,8 @@ class Dramatiq(Layout):
     usual_prefix = "dramatiq"
     list_pattern = r"(.+):(.+)"
 
-    def __init__(self, queue: Queue, run: Run) -> None:
-        super().__init__(queue, run)
+    def __init__(self, queue: Queue, server: Server, run: Run) -> None:
+        super().__init__(queue, server, run)
         self._delayed = {key: _Entries(run, f"{key}.msgs", _Delayed) for key in self._keys("{}.DQ")}
 
     async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
@@ -260,32 +263,56 @@ class _InQueue(msgspec.Struct):
     queue: str
 
 
+class _SidekiqJobs(msgspec.Struct, frozen=True):
+    """The numbers of jobs by queue."""
+
+    due: Counter[str]
+    running: Counter[str]
+    has_more_due: bool
+
+
+def _by_queue(replies: list[list[bytes]]) -> Counter[str]:
+    jobs = (_decode(raw, _InQueue) for reply in replies for raw in reply)
+    return Counter(job.queue for job in jobs if job)
+
+
+def _sidekiq_sets(prefix: str) -> list[str]:
+    return [f"{prefix}schedule", f"{prefix}retry"]
+
+
+class _SidekiqReader(SummaryReader[_SidekiqJobs]):
+    async def _summarize(self, run: Run) -> _SidekiqJobs:
+        now = time.time()
+        *due, processes = await run(
+            *(("ZRANGEBYSCORE", key, 0, now, "LIMIT", 0, READ_MAX) for key in _sidekiq_sets(self._prefix)),
+            ("SRANDMEMBER", f"{self._prefix}processes", READ_MAX),
+        )
+        ends = (b":work", b":workers")  # by version
+        work = await run(*(("HVALS", self._prefix.encode() + at + end) for at in processes for end in ends))
+        return _SidekiqJobs(_by_queue(due), _by_queue(work), READ_MAX in map(len, due))
+
+
 class Sidekiq(Layout):
     """A list of jobs. Scheduled jobs, retries, and what each process last reported mix all queues."""
 
     list_pattern = r"(?!rq:)(?:(.+?):)?queue:(.+)"
 
+    @cached_property
+    def _reader(self) -> _SidekiqReader:
+        return _SidekiqReader.shared(self._server, self._prefix)
+
     def lists(self) -> list[str]:
         return self._keys("queue:{}")
 
     async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
-        sets, ready = [f"{self._prefix}schedule", f"{self._prefix}retry"], sum(lengths.values())
+        ready = sum(lengths.values())
+        jobs = await self._reader.read(self._run) if self.reads_jobs else None
         # Any worker moves all due jobs to their queues, so one is enough for those that are not read.
-        if not self.reads_jobs:
-            return Jobs(ready + any(await self._run(*(("ZCOUNT", key, 0, now) for key in sets))))
-        *due, processes = await self._run(
-            *(("ZRANGEBYSCORE", key, 0, now, "LIMIT", 0, READ_MAX) for key in sets),
-            ("SRANDMEMBER", f"{self._prefix}processes", READ_MAX),
-        )
-        ends = (b":work", b":workers")  # by version
-        work = await self._run(
-            *(("HVALS", self._prefix.encode() + at + end) for at in processes for end in ends)
-        )
-        return Jobs(ready + max(self._ours(due), READ_MAX in map(len, due)), self._ours(work))
-
-    def _ours(self, replies: list[list[bytes]]) -> int:
-        jobs = (_decode(raw, _InQueue) for reply in replies for raw in reply)
-        return sum(job.queue in self._names for job in jobs if job)
+        if jobs is None:
+            counts = await self._run(*(("ZCOUNT", key, 0, now) for key in _sidekiq_sets(self._prefix)))
+            return Jobs(ready + any(counts))
+        due = sum(jobs.due[name] for name in self._names)
+        return Jobs(ready + max(due, jobs.has_more_due), sum(jobs.running[name] for name in self._names))
 
 
 class BullMq(Layout):

@@ -57,9 +57,9 @@ async def _search_redis(
 ) -> set[QueueName]:
     link = await HangSafeReader().run(_CERTIFICATES, partial(Link, server, ca_file))
     redis = RedisConnection(link, int(server.database))
-    layout = LAYOUTS[queue.kind](queue, redis.run)
-    usual = LAYOUTS[queue.kind](replace(queue, name=USUAL_NAMES), redis.run).lists()
-    counted = {key for one in known for key in LAYOUTS[one.kind](one, redis.run).lists()}
+    layout = LAYOUTS[queue.kind](queue, server, redis.run)
+    usual = LAYOUTS[queue.kind](replace(queue, name=USUAL_NAMES), server, redis.run).lists()
+    counted = {key for one in known for key in LAYOUTS[one.kind](one, server, redis.run).lists()}
     found = set()
     try:
         keys = [key for key in dict.fromkeys((*usual, *await _scan_lists(redis))) if key not in counted]

@@ -31,11 +31,12 @@ class Asker:
     def __init__(self, table):
         self.target = Target(name="shop", queue=QUEUE(table))
         self.ca_file = ""
+        self.may_share = False
         self.changes = asyncio.Queue()
         self.counter = QueueCounter(lambda: self.changes.put_nowait(None))
 
     async def count(self):
-        return await self.counter.count(self.target, self.target.queue, self.ca_file)
+        return await self.counter.count(self.target, self.target.queue, self.ca_file, may_share=self.may_share)
 
     async def until(self, **wanted):
         """Ask until the answer has these fields."""

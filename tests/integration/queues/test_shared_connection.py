@@ -6,7 +6,6 @@ import signal
 
 import pytest
 
-from tests.integration.queues.asking import Asker
 from tests.integration.queues.brokers import PASSWORD, Redis
 from vacnet.brokers.connections import BYTES_MAX
 from vacnet.brokers.counts import Count
@@ -21,24 +20,14 @@ def redis(site):
     return Redis(site)
 
 
-class SharingAsker(Asker):
-    may_share = True
-
-    async def count(self):
-        return await self.counter.count(self.target, self.target.queue, may_share=self.may_share)
-
-
 @pytest.fixture
-async def queue(redis):
-    made = []
-
+def queue(asker, redis):
     def make(name, kind="list", url=redis.url):
-        made.append(SharingAsker({"kind": kind, "url": url, "name": name}))
-        return made[-1]
+        made = asker(kind, url, name=name)
+        made.may_share = True
+        return made
 
-    yield make
-    for one in made:
-        await one.counter.close()
+    return make
 
 
 async def count_all(*queues):
