@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 import time
-from collections import Counter
-from collections.abc import Mapping
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from functools import cached_property
 from typing import Any, Generic, TypeVar
@@ -47,13 +47,13 @@ def _decode(raw: bytes | None, kind: type[T]) -> T | None:
 class _Entries(Generic[T]):
     """Reads each entry of a hash only once: it never changes, and contains a job's arguments."""
 
-    def __init__(self, run: Run, key: str, kind: type[T]) -> None:
-        self._run, self._key, self._kind = run, key, kind
+    def __init__(self, key: str, kind: type[T]) -> None:
+        self._key, self._kind = key, kind
         self._known: dict[bytes, T | None] = {}
 
-    async def read(self, fields: list[bytes]) -> list[T]:
+    async def read(self, run: Run, fields: list[bytes]) -> list[T]:
         if new := [field for field in fields if field not in self._known]:
-            (found,) = await self._run(("HMGET", self._key, *new))
+            (found,) = await run(("HMGET", self._key, *new))
             self._known |= {at: _decode(raw, self._kind) for at, raw in zip(new, found, strict=True) if raw}
         self._known = {field: self._known[field] for field in fields if field in self._known}
         return [entry for entry in self._known.values() if entry is not None]
@@ -130,29 +130,74 @@ class _Unacknowledged(msgspec.Struct, array_like=True):
         return eta is None or eta.replace(tzinfo=eta.tzinfo or UTC).timestamp() <= now
 
 
+_Route = tuple[str, str | None]
+"""An exchange and a routing key. None stands for all keys, because any pattern is taken to fit all."""
+
+
+class _HeldTasks(msgspec.Struct, frozen=True):
+    due: Counter[_Route]
+    for_later: Counter[_Route]
+    bindings: Mapping[str, set[_Route]]
+    """By the name of the queue."""
+
+    def routes_to(self, names: Iterable[str]) -> list[_Route]:
+        """Return the routes to these queues, of which no two have the same task."""
+        routes = {route for name in names for route in (("", name), *self.bindings.get(name, ()))}
+        return [(exchange, key) for exchange, key in routes if key is None or (exchange, None) not in routes]
+
+
+class _CeleryReader(SummaryReader[_HeldTasks]):
+    def __init__(self, prefix: str) -> None:
+        super().__init__(prefix)
+        self._entries = _Entries(f"{prefix}unacked", _Unacknowledged)
+
+    async def _summarize(self, run: Run) -> _HeldTasks:
+        # Workers recover only what is in the index.
+        (tags,) = await run(("ZREVRANGE", f"{self._prefix}unacked_index", 0, READ_MAX - 1))
+        held = await self._entries.read(run, tags)
+        due, for_later, now = Counter[_Route](), Counter[_Route](), time.time()
+        for one in held:
+            counts = due if one.is_due(now) else for_later
+            counts[one.exchange or "", one.routing_key] += 1
+            counts[one.exchange or "", None] += 1
+        exchanges = list({one.exchange for one in held if one.exchange})
+        return _HeldTasks(due, for_later, await self._bindings(run, exchanges))
+
+    async def _bindings(self, run: Run, exchanges: list[str]) -> Mapping[str, set[_Route]]:
+        routes = defaultdict[str, set[_Route]](set)
+        tables = await run(*(("SMEMBERS", f"{self._prefix}_kombu.binding.{one}") for one in exchanges))
+        for exchange, table in zip(exchanges, tables, strict=True):
+            for binding in (one.decode(errors="replace") for one in table):
+                mark = _SEPARATOR if _SEPARATOR in binding else ":"
+                key, *rest = binding.split(mark)
+                for start in range(len(rest)):  # the name comes last, and may contain colons itself
+                    routes[mark.join(rest[start:])].add((exchange, None if "*" in key or "#" in key else key))
+        return routes
+
+
 class Celery(Layout):
     """A list for each priority. One hash has the tasks of all queues that are not yet acknowledged."""
 
     def __init__(self, queue: Queue, server: Server, run: Run) -> None:
         super().__init__(queue, server, run)
         self._prefix = queue.prefix
-        self._held = _Entries(run, f"{self._prefix}unacked", _Unacknowledged)
+
+    @cached_property
+    def _reader(self) -> _CeleryReader:
+        return _CeleryReader.shared(self._server, self._prefix)
 
     def lists(self) -> list[str]:
         # Celery's manual suggests a colon to those who want all ten priorities.
         marks = (_SEPARATOR, ":") if self.guesses_keys else (_SEPARATOR,)
         return self._keys("{}", *(f"{{}}{mark}{step}" for mark in marks for step in range(1, 10)))
 
-    async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
-        if not self.reads_jobs:
-            return Jobs(sum(lengths.values()))
-        # Workers recover only what is in the index.
-        (tags,) = await self._run(("ZREVRANGE", f"{self._prefix}unacked_index", 0, READ_MAX - 1))
-        held = await self._held.read(tags)
-        routes = await self._routes(list({one.exchange for one in held if one.exchange}))
-        ours = [one for one in held if routes & {(one.exchange or "", one.routing_key), (one.exchange, "*")}]
-        due = sum(one.is_due(now) for one in ours)
-        return Jobs(sum(lengths.values()), due, len(ours) - due)
+    async def count(self, lengths: Mapping[str, int], _now: float, /) -> Jobs:
+        ready = sum(lengths.values())
+        held = await self._reader.read(self._run) if self.reads_jobs else None
+        if held is None:
+            return Jobs(ready)
+        routes = held.routes_to(self._names)
+        return Jobs(ready, sum(held.due[one] for one in routes), sum(held.for_later[one] for one in routes))
 
     async def queue_at(self, key: str) -> QueueName | None:
         (raw,) = await self._run(("LINDEX", key, -1))
@@ -166,18 +211,6 @@ class Celery(Layout):
             if await self._run(("EXISTS", f"{prefix}_kombu.binding.{name}")) == [1]:
                 return QueueName(name, prefix)
         return QueueName(key.removeprefix(self._prefix)) if key.startswith(self._prefix) else None
-
-    async def _routes(self, exchanges: list[str]) -> set[tuple[str, str]]:
-        """Return the exchanges and routing keys that lead to our queues; any pattern is taken to fit all."""
-        routes = {("", name) for name in self._names}
-        tables = await self._run(*(("SMEMBERS", f"{self._prefix}_kombu.binding.{one}") for one in exchanges))
-        for exchange, table in zip(exchanges, tables, strict=True):
-            for binding in (one.decode(errors="replace") for one in table):
-                mark = _SEPARATOR if _SEPARATOR in binding else ":"
-                key = binding.partition(mark)[0]
-                if binding.endswith(tuple(mark + name for name in self._names)):
-                    routes.add((exchange, "*" if "*" in key or "#" in key else key))
-        return routes
 
 
 # --- Dramatiq ---------------------------------------------------------------------------------------
@@ -200,7 +233,7 @@ class Dramatiq(Layout):
 
     def __init__(self, queue: Queue, server: Server, run: Run) -> None:
         super().__init__(queue, server, run)
-        self._delayed = {key: _Entries(run, f"{key}.msgs", _Delayed) for key in self._keys("{}.DQ")}
+        self._delayed = {key: _Entries(f"{key}.msgs", _Delayed) for key in self._keys("{}.DQ")}
 
     async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
         stored, stored_delayed, delayed = await self._for_each(
@@ -220,7 +253,9 @@ class Dramatiq(Layout):
     async def _due_times(self) -> list[float]:
         lists = await self._run(*(("LRANGE", key, 0, READ_MAX - 1) for key in self._delayed))
         pairs = zip(self._delayed.values(), lists, strict=True)
-        return [one.options.eta / 1000 for entries, ids in pairs for one in await entries.read(ids)]
+        return [
+            one.options.eta / 1000 for entries, ids in pairs for one in await entries.read(self._run, ids)
+        ]
 
     async def _held(self, suffix: str, unlisted: int) -> int:
         """Return how many of the messages that are in no list some worker has. Nobody recovers the others."""

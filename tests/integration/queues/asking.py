@@ -36,7 +36,9 @@ class Asker:
         self.counter = QueueCounter(lambda: self.changes.put_nowait(None))
 
     async def count(self):
-        return await self.counter.count(self.target, self.target.queue, self.ca_file, may_share=self.may_share)
+        return await self.counter.count(
+            self.target, self.target.queue, self.ca_file, may_share=self.may_share
+        )
 
     async def until(self, **wanted):
         """Ask until the answer has these fields."""

@@ -1,6 +1,7 @@
 """Keys that mix the jobs of all queues are read once for all targets, on a real Redis."""
 
 import asyncio
+import json
 import re
 
 import msgspec
@@ -61,6 +62,50 @@ def schedule(redis, queue, *, jobs=1, padding=0, database=0):
     job = f"cjson.encode({{queue = '{queue}', jid = n, args = string.rep('x', {padding})}})"
     script = f"for n = 1, {jobs} do redis.call('zadd', 'schedule', n, {job}) end"
     redis.run("-n", str(database), "eval", script, "0")
+
+
+def hold(redis, routing_key, *, exchange="", jobs=1, padding=0):
+    """Add Celery tasks that a worker has not yet acknowledged."""
+    task = json.dumps([{"headers": {}, "body": "BODY"}, exchange, routing_key])
+    script = f"""
+        local task = string.gsub('{task}', 'BODY', string.rep('x', {padding}))
+        for n = 1, {jobs} do
+            redis.call('hset', 'unacked', '{routing_key}' .. n, task)
+            redis.call('zadd', 'unacked_index', n, '{routing_key}' .. n)
+        end"""
+    redis.run("eval", script, "0")
+
+
+@pytest.mark.parametrize("may_share", [True, False], ids=["without workers", "with workers"])
+async def test_held_celery_tasks_are_decoded_once_for_all_targets_and_polls(
+    connected, redis, decoded, may_share
+):
+    queues = await connected("celery", may_share=may_share)
+    hold(redis, "q0", jobs=JOBS)
+    for _ in range(2):
+        assert [count.running for count in await count_all(queues)] == [JOBS] + [0] * (TARGETS - 1)
+    assert len(decoded) == JOBS
+
+
+async def test_celery_tasks_that_are_too_large_are_asked_for_only_once(connected, redis):
+    queues = await connected("celery")
+    hold(redis, "q0", padding=2 * BYTES_MAX)
+    assert [await one.count() for one in queues] == [Count(0)] * TARGETS
+    assert calls(redis, "hmget") == 1
+
+
+@pytest.mark.parametrize("mark", ["\x06\x16", ":"])
+@pytest.mark.parametrize(
+    ("names", "running"), [("eu:mail", 1), ("all", 3), ("eu:mail, all", 3), ("other", 0)]
+)
+async def test_a_celery_task_counts_once_for_a_target_to_which_its_exchange_leads(
+    asker, redis, mark, names, running
+):
+    bindings = (mark.join((key, "", name)) for key, name in (("send", "eu:mail"), ("#", "all")))
+    redis.run("sadd", "_kombu.binding.tasks", *bindings)
+    hold(redis, "send", exchange="tasks")
+    hold(redis, "print", exchange="tasks", jobs=2)
+    assert await asker("celery", redis.url, name=names).count() == Count(0, running)
 
 
 async def test_due_sidekiq_jobs_are_read_and_decoded_once_for_all_targets(connected, redis, decoded):
