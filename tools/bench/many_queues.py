@@ -1,11 +1,17 @@
-"""What 250 empty queues on one Redis cost, beside 25: with Celery, with RQ, and on three factories."""
+"""What 250 empty queues on one Redis cost, beside 25: with Celery, with RQ, and on three factories.
+
+In one case, workers hold the tasks of another queue, which Celery keeps under one key for all queues.
+"""
 
 from __future__ import annotations
 
+import json
 import math
 import time
 from collections.abc import Iterator, Sequence
 from statistics import median
+
+import msgspec
 
 from tests.engines.loopback import only_loopback
 from tests.integration.examples.site import Site
@@ -15,8 +21,26 @@ from tools.bench.programs import why_missing
 from tools.space import Member, settings
 from tools.waiting import until
 
-CASES = (("celery", 25, 1), ("celery", 250, 1), ("rq", 250, 1), ("celery", 250, 3))
-"""The kind and the number of queues, and the number of factories."""
+
+class _Case(msgspec.Struct, frozen=True):
+    kind: str
+    queues: int
+    factories: int = 1
+    held_tasks: int = 0
+    """Those of another Celery queue."""
+
+    def __str__(self) -> str:
+        beside = f" beside {self.held_tasks} held tasks" if self.held_tasks else ""
+        return f"{self.queues} {self.kind} queues{beside}, space of {self.factories}"
+
+
+CASES = (
+    _Case("celery", 25),
+    _Case("celery", 250),
+    _Case("celery", 250, held_tasks=2000),
+    _Case("rq", 250),
+    _Case("celery", 250, factories=3),
+)
 LISTS = {"celery": "{}", "rq": "rq:queue:{}"}
 ANSWER_SECONDS_MAX, CPU_PERCENT_MAX, CONNECTIONS_MAX, NOTICE_SECONDS_MAX = 5.0, 5.0, 10, 1.0
 SETTLE_SECONDS, PATIENCE_SECONDS = 15.0, 300.0
@@ -30,6 +54,12 @@ memory_per_processor = "64 MiB"
 environment = {{ BROKER = "{url}" }}
 queue = {{ kind = "{kind}", url = "${{BROKER}}", name = "q{number}" }}
 """
+_HOLD_SCRIPT = """
+for tag = 1, tonumber(ARGV[1]) do
+    redis.call('hset', 'unacked', tag, ARGV[2])
+    redis.call('zadd', 'unacked_index', tag, tag)
+end
+"""
 
 
 def measure(seconds: float) -> Iterator[Figure]:
@@ -38,16 +68,17 @@ def measure(seconds: float) -> Iterator[Figure]:
         yield Figure("many queues", math.nan, "", None, f"not measured: {problem}")
         return
     with only_loopback():
-        for kind, queues, factories in CASES:
+        for case in CASES:
             with Site() as site:
-                yield from _measure_case(site, kind, queues, factories, seconds)
+                yield from _measure_case(site, case, seconds)
 
 
-def _measure_case(site: Site, kind: str, queues: int, factories: int, seconds: float) -> Iterator[Figure]:
-    redis, case = Redis(site), f"{queues} {kind} queues, space of {factories}"
+def _measure_case(site: Site, case: _Case, seconds: float) -> Iterator[Figure]:
+    redis, kind, queues = Redis(site), case.kind, case.queues
+    _hold_tasks(redis, case.held_tasks)
     targets = [_TARGET.format(number=number, kind=kind, url=redis.url) for number in range(queues + 1)]
     began = time.monotonic()
-    site.start("".join(targets[:queues]), factories)
+    site.start("".join(targets[:queues]), case.factories)
     yield Figure(f"{case}: first answer", time.monotonic() - began, "s", ANSWER_SECONDS_MAX)
     time.sleep(SETTLE_SECONDS)
     cpu = _most_cpu_percent(site.factories, seconds)
@@ -61,6 +92,11 @@ def _measure_case(site: Site, kind: str, queues: int, factories: int, seconds: f
     settings.add(first, "one-more", targets[queues])
     edit = until(lambda: _count_targets(first) > queues, PATIENCE_SECONDS, "the new target is shown")
     yield Figure(f"{case}: answer after an edit", edit, "s", ANSWER_SECONDS_MAX)
+
+
+def _hold_tasks(redis: Redis, tasks: int) -> None:
+    task = {"body": "x" * 600, "headers": {"task": "shop.remind", "eta": "2100-01-01T00:00:00+00:00"}}
+    redis.run("eval", _HOLD_SCRIPT, "0", str(tasks), json.dumps([task, "", "other"]))
 
 
 def _most_cpu_percent(factories: Sequence[Member], seconds: float) -> float:
