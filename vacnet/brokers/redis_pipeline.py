@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 from redis import exceptions
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
-from vacnet.brokers.connections import RECONNECT_SECONDS, Link, TooLargeError
+from vacnet.brokers.connections import RECONNECT_SECONDS, Link, TooLargeError, explain
 from vacnet.brokers.redis_connection import Command, RedisConnection, first_error, is_busy, refusal
 from vacnet.config.queue import Server
 from vacnet.drivers.base import HangSafeReader
@@ -47,6 +47,8 @@ class RedisPipeline:
         self.generation = 0
         """Goes up whenever the server forgets which keys were read."""
         self._make_link = partial(Link, server, ca_file)
+        self._unused_link: Link | None = None
+        """One that reached no server. Reading the certificates for each retry would be costly."""
         self._files = HangSafeReader()
         self._listeners: set[Listener] = set()
         self._unsent: _Requests = {}
@@ -166,13 +168,17 @@ class RedisPipeline:
     # --- the connection ---------------------------------------------------------------------------------
 
     async def _connect(self) -> RedisConnection:
-        link = await self._files.run("the queue's certificates", self._make_link)
+        link, self._unused_link = self._unused_link, None
+        if link is None:
+            link = await self._files.run("the queue's certificates", self._make_link)
         redis = RedisConnection(link, database=0)
         try:
             await redis.connect()  # type: ignore[no-untyped-call] # redis-py has no types for it
             await redis.track(self._report_change)
-        except BaseException:
+        except BaseException as error:
             redis.abort()
+            if explain(error).code == "queue.unreachable":
+                self._unused_link = link
             raise
         self._redis, self._connected_at = redis, time.monotonic()
         self._has_selected, self._refused = False, set()

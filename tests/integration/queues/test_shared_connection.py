@@ -3,6 +3,7 @@
 import asyncio
 import re
 import signal
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,6 +11,7 @@ from tests.integration.queues.brokers import PASSWORD, Redis
 from vacnet.brokers.connections import BYTES_MAX
 from vacnet.brokers.counts import Count
 from vacnet.brokers.redis_layouts import Celery
+from vacnet.fetch.fetcher import tls_context
 
 pytestmark = pytest.mark.engine("redis")
 MANY = 30
@@ -154,6 +156,17 @@ async def test_queues_with_workers_wait_on_one_connection_and_then_get_their_own
     redis.run("lpush", "one", "job")
     redis.run("rpop", "one")
     assert await count_all(*queues) == [Count(0, has_moved=True), Count(0)]
+
+
+async def test_certificates_are_read_only_once_while_the_server_is_down(queue, redis, monkeypatch):
+    read = Mock(wraps=tls_context)
+    monkeypatch.setattr("vacnet.brokers.connections.tls_context", read)
+    jobs = queue("jobs", url=f"rediss://:{PASSWORD}@127.0.0.1:{redis.tls_port}?ssl_cert_reqs=none")
+    redis.stop()
+    await jobs.failure()
+    redis.start()
+    await jobs.changed()
+    assert read.call_count == 1
 
 
 async def test_a_queue_that_keeps_failing_hears_only_once_that_the_server_answers(queue, redis):
