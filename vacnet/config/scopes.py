@@ -48,6 +48,10 @@ class Scope(msgspec.Struct, frozen=True):
     """How to get what the option promises, on engines that ignore it."""
 
 
+def _is_confined(target: Target) -> bool:
+    return target.machine_model is not Model.PROCESS or target.sandbox != "none"
+
+
 _CONTAINERS = (Engine.DOCKER, Engine.APPTAINER)
 _NOT_VM = (Engine.PROCESS, *_CONTAINERS)
 _VM = (Engine.VM,)
@@ -117,7 +121,7 @@ SCOPES: Mapping[str, Scope] = {
         instead=dict.fromkeys(_CONTAINERS, "set the mirror in the container engine's own configuration"),
     ),
     "allow_new_privileges": Scope((Engine.DOCKER,)),
-    "allow_containers": Scope(_NOT_VM),
+    "allow_containers": Scope(_NOT_VM, need=Need(_is_confined, "on processes whose `sandbox` is `none`")),
     "heartbeat_seconds": Scope(need=Need(lambda target: target.heartbeat_file, "without `heartbeat_file`")),
     "proof": Scope(need=Need(lambda target: not target.is_long_running, "unless `idle_seconds` is 0")),
     "work_seconds": _WITH_COUNT,

@@ -86,6 +86,10 @@ def test_an_option_is_reported_until_the_option_that_it_needs_is_set(line, neede
     assert warnings(f"{WORKER}{line}\n{needed}") == []
 
 
+def test_allowing_containers_is_reported_for_a_process_without_a_sandbox():
+    assert [one.place.line for one in warnings(WORKER + "allow_containers = true\nsandbox = 'none'")] == [5]
+
+
 def test_a_warning_says_why_and_what_to_do():
     found = warnings(target("docker", "process_user = 'nobody'\nwork_seconds = 9"))
     wording.check(found + warnings(CLOUD + target("vm", "metadata = 'seed'")))
