@@ -1,4 +1,4 @@
-"""The number of workers that stay follows their load, and none is cut off."""
+"""The number of long-running workers follows their load, and none is cut off."""
 
 from statistics import mean
 
@@ -15,13 +15,14 @@ pytestmark = pytest.mark.medium
 
 STAYS = 'target_share = 1\nwork_command = "/bin/count"\nidle_seconds = 120\n'
 NO_JOBS = "jobs = [[99, 1]]"
+A_JOB_A_SECOND = "jobs_per_hour = 3600\nwork_seconds = 1\nboot_seconds = 8"
 
 
 @pytest.fixture(params=["true", "false"], ids=["running-counted", "running-hidden"])
 def site(request):
-    def build(payload, options="", hosts=3, processors=16, **others):
+    def build(payload, options="", hosts=3, processors=16, seed=0, **others):
         app = STAYS + options, f"counts_running = {request.param}\n{payload}"
-        return Run(hosts, processors, {"app": app, **others})
+        return Run(hosts, processors, {"app": app, **others}, seed)
 
     return build
 
@@ -53,10 +54,15 @@ def test_a_thousand_tiny_jobs_start_few_workers(site):
     assert (finished(run.until(45)), len(run.machines("app")) <= 16) == (1000, True)
 
 
-def test_a_job_a_second_needs_few_machines_and_hardly_waits(site):
-    run = site("jobs_per_hour = 3600\nwork_seconds = 1\nboot_seconds = 8").until(HOUR / 2)
-    assert len(run.machines("app")) <= 30
-    assert mean(run.waits("app")) < 0.5
+def test_a_job_a_second_hardly_waits(site):
+    assert mean(site(A_JOB_A_SECOND).until(HOUR / 2).waits("app")) < 0.5
+
+
+@pytest.mark.slow
+def test_a_job_a_second_needs_few_machines(site):
+    """Single runs need from 9 to 36."""
+    runs = (site(A_JOB_A_SECOND, seed=seed).until(HOUR / 2) for seed in range(12))
+    assert mean(len(run.machines("app")) for run in runs) <= 30
 
 
 def test_workers_leave_in_steps_and_the_last_after_idle_seconds(site):

@@ -360,7 +360,8 @@ def test_a_worker_that_is_still_being_created_gets_ten_more_minutes():
 
 
 def test_idle_workers_leave_in_growing_steps_from_an_eighth_of_idle_seconds_until_all_of_it():
-    assert Workers(32).shrink(*range(130)) == {15: 30, 19: 26, 23: 18, 27: 2, 31: 1, 120: 0}
+    steps = {15: 30, 19: 26, 23: 18, 27: 9, 31: 4, 35: 2, 39: 1, 120: 0}
+    assert Workers(32).shrink(*range(130)) == steps
 
 
 def test_a_step_down_is_at_least_one_whole_worker():

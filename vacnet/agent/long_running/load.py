@@ -36,7 +36,7 @@ RECENT_PART = 1 / 8
 SHRINK_STEPS = 4
 """So many steps down fit into that time."""
 FIRST_PART = 1 / 16
-"""The first step down. Each further one is twice as large."""
+"""The first step down. Each further one is twice as large, but leaves half of the slots."""
 MISTAKE_PART = 0.5
 """A step down was a mistake if jobs wait again within this part of `idle_seconds`."""
 PATIENCE_FACTOR, PATIENCE_MAX = 4, 64
@@ -204,7 +204,7 @@ class Keep(msgspec.Struct):
             self.slots, self._step = peak, 0
         elif self._stepped_at is None or at >= self._stepped_at + self.seconds(target) / SHRINK_STEPS:
             self._step = max(2 * self._step, target.slots_each, int(FIRST_PART * self.slots))
-            self.slots, self._stepped_at = max(peak, self.slots - self._step), at
+            self.slots, self._stepped_at = max(peak, self.slots - self._step, self.slots // 2), at
 
     def _judge_step(self, target: Target, at: float, *, lacks_slots: bool) -> None:
         if self._stepped_at is None:
