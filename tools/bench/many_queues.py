@@ -43,7 +43,7 @@ CASES = (
 )
 LISTS = {"celery": "{}", "rq": "rq:queue:{}"}
 ANSWER_SECONDS_MAX, CPU_PERCENT_MAX, CONNECTIONS_MAX, NOTICE_SECONDS_MAX = 5.0, 5.0, 10, 1.0
-SETTLE_SECONDS, PATIENCE_SECONDS = 15.0, 300.0
+TOUCH_SECONDS, SETTLE_SECONDS, PATIENCE_SECONDS = 5.0, 10.0, 300.0
 JOBS, JOB_GAP_SECONDS = 3, 2.0
 
 _TARGET = """
@@ -54,6 +54,7 @@ memory_per_processor = "64 MiB"
 environment = {{ BROKER = "{url}" }}
 queue = {{ kind = "{kind}", url = "${{BROKER}}", name = "q{number}" }}
 """
+_TOUCH_SCRIPT = "redis.call('lpush', KEYS[1], 'job'); redis.call('del', KEYS[1])"
 _HOLD_SCRIPT = """
 for tag = 1, tonumber(ARGV[1]) do
     redis.call('hset', 'unacked', tag, ARGV[2])
@@ -80,6 +81,7 @@ def _measure_case(site: Site, case: _Case, seconds: float) -> Iterator[Figure]:
     began = time.monotonic()
     site.start("".join(targets[:queues]), case.factories)
     yield Figure(f"{case}: first answer", time.monotonic() - began, "s", ANSWER_SECONDS_MAX)
+    _touch_queues(redis, case)
     time.sleep(SETTLE_SECONDS)
     cpu = _most_cpu_percent(site.factories, seconds)
     yield Figure(f"{case}: CPU at rest", cpu, "% of a core", CPU_PERCENT_MAX, "the busiest factory")
@@ -97,6 +99,14 @@ def _measure_case(site: Site, case: _Case, seconds: float) -> Iterator[Figure]:
 def _hold_tasks(redis: Redis, tasks: int) -> None:
     task = {"body": "x" * 600, "headers": {"task": "shop.remind", "eta": "2100-01-01T00:00:00+00:00"}}
     redis.run("eval", _HOLD_SCRIPT, "0", str(tasks), json.dumps([task, "", "other"]))
+
+
+def _touch_queues(redis: Redis, case: _Case) -> None:
+    """Have each queue polled at a time of its own, as its last job would."""
+    time.sleep(TOUCH_SECONDS)  # until all have been polled once
+    for number in range(case.queues):
+        redis.run("eval", _TOUCH_SCRIPT, "1", LISTS[case.kind].format(f"q{number}"))
+        time.sleep(TOUCH_SECONDS / case.queues)
 
 
 def _most_cpu_percent(factories: Sequence[Member], seconds: float) -> float:

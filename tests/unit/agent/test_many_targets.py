@@ -10,13 +10,14 @@ from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.api.rules import Rule
 from vacnet.config.model import Target
+from vacnet.config.queue import Queue, QueueKind
 
 FEW, MANY = 15, 120
 
 
-def make_agent(count, processors=4):
+def make_agent(count, processors=4, **options):
     targets = tuple(
-        Target(name=f"q{number}", target_share=1, work_command="/bin/count", idle_seconds=60)
+        Target(name=f"q{number}", target_share=1, work_command="/bin/count", idle_seconds=60, **options)
         for number in range(count)
     )
     settings = events.AgentSettings(space="s", factory="f", processors=processors, targets=targets)
@@ -80,6 +81,18 @@ def test_measurements_of_an_idle_host_cause_a_decision_only_when_they_cross_a_li
     assert agent.decision is decision
     agent.handle(events.HostChanged(replace(agent.host.facts, load=1000.0)), 2.0)
     assert Rule.HOST_OVERLOAD in agent.host.vetoes
+
+
+def test_empty_queues_are_polled_together_again_after_each_had_a_job_at_another_time():
+    agent, polled_at = make_agent(3, queue=Queue(kind=QueueKind.RQ, url="redis://broker")), {}
+    changes = {12: "q0", 26: "q1", 43: "q2"}
+    for tenths in range(1, 200):
+        now = tenths / 10
+        agent.handle(events.QueueChanged(changes[tenths]) if tenths in changes else events.Woke(0), now)
+        for asked in [one for one in agent.effects() if isinstance(one, events.AskQueue)]:
+            polled_at[asked.target.name] = now
+            agent.handle(events.QueueAnswered(asked.target.name, 0), now)
+    assert polled_at == {"q0": 15.0, "q1": 15.0, "q2": 15.0}
 
 
 def test_a_queue_that_failed_is_polled_as_soon_as_its_broker_is_back():

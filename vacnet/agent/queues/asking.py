@@ -120,6 +120,12 @@ class QueueWatch(msgspec.Struct):
         if self.since is not None:
             self.due = min(self.due, max(now, self._asked_at + gap))
 
+    def fall_in_step(self, target: Target, now: float) -> None:
+        """Bring the next poll forward to that of other queues, so that their requests are batched."""
+        if target.queue is not None:
+            shared_at = (now // target.work_seconds + 1) * target.work_seconds
+            self.due = min(self.due, max(shared_at, now + GAP_SECONDS_MIN))
+
     def record_load(self, running: int | None, *, has_moved: bool) -> None:
         """Record the part of an answer that matters only for long-running workers."""
         self.running, self.has_moved = NOT_COUNTED if running is None else running, has_moved
