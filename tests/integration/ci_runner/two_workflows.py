@@ -4,8 +4,7 @@
 
 Run it as root, in a network name space of its own or in a guest, beside a factory with two processors and
 the settings in CONFIG. FOLDER must be one that jobs can read, with `layers` from `job_images.make_layers`.
-A guest needs `GITEA`'s folder, `ACT`, docker-registry, and the folders tests/engines and
-tests/integration/ci_runner. This uses only the standard library.
+A guest needs `GITEA`'s folder, `ACT`, docker-registry and `SOURCES`. This uses only the standard library.
 
 `--slow-gitea` follows the page's advice for a slow Gitea. On an emulated processor, handing out a job can
 take over ten seconds.
@@ -31,6 +30,8 @@ from tests.integration.ci_runner import job_images
 from tests.integration.ci_runner.gitea_server import Gitea
 from tools import waiting
 
+SOURCES = ("tests/engines", "tests/integration/ci_runner", "tools/waiting.py")
+"""What this program imports from the checkout."""
 PATIENCE_SECONDS = 1500.0
 """Enough for an emulated processor."""
 ADDRESS = "192.0.2.1"

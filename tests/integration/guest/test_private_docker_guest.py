@@ -108,8 +108,8 @@ def test_two_workflows_use_one_port_build_images_and_leave_nothing(tmp_path, rec
         guest.copy(Path(shutil.which("docker-registry")), "/usr/local/bin/docker-registry")
         for program in (GITEA, ACT):
             guest.copy(program, str(program))
-        for folder in ("tests/engines", "tests/integration/ci_runner"):
-            guest.copy(CHECKOUT / folder, f"/root/{folder}")
+        for source in two_workflows.SOURCES:
+            guest.copy(CHECKOUT / source, f"/root/{source}")
         assert says(guest, "stat --file-system --format=%T /sys/fs/cgroup") == "cgroup2fs"
         start_factory(guest, {}, processors=2)
         command = f"cd /root && python3 -m {two_workflows.__name__} vacnet /etc/vacnet /srv/ci --slow-gitea"
