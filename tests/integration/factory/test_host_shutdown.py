@@ -10,7 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests.integration.factory.test_drain import PATIENCE_SECONDS, ended, finish, running, vacnet
+from tests.integration.faults.truth import record_of
+from tests.support.toy_cloud import toy_cloud
 from tools.space import settings
+from tools.space.space import free_ports
 from tools.waiting import until
 from vacnet.api.answers import DrainOrder
 from vacnet.factory.control.orders import SHUTTING_DOWN
@@ -24,24 +27,32 @@ touch "$JOBOUTPUTS/job_started"
 while [ ! -e "$JOBOUTPUTS/finish" ]; do sleep 0.1; done
 echo "200 done" >"$JOBOUTPUTS/shutdown_message"
 """
+IN_A_CLOUD = """
+[metadata]
+listen = "127.0.0.1:{port}"
+url = "http://127.0.0.1:{port}"
 
+[runtimes.openstack]
+cloud = "toy"
+clouds_file = "{clouds_file}"
 
-@pytest.fixture
-def system_state(directory, monkeypatch):
-    """Return the file whose text `systemctl` prints."""
-    state, systemctl = directory / "system-state", directory / "systemctl"
-    state.write_text("stopping")
-    systemctl.write_text(f"#!/bin/sh\ncat {state}\n")
-    systemctl.chmod(0o755)
-    monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
-    monkeypatch.setenv("NOTIFY_SOCKET", str(directory / "notify"))
-    return state
+[targets.worker]
+machine_model = "vm"
+root_image = "image:blank"
+max_machines_running = 1
+"""
 
 
 @pytest.fixture
 def factory(make_space, directory, system_state):
     (directory / "work").write_text(FINISHES_ITS_JOB)
     return make_space(1).members[0]
+
+
+@pytest.fixture
+def cloud(tmp_path):
+    with toy_cloud(tmp_path) as made:
+        yield made
 
 
 def start_job(factory, grace_seconds):
@@ -57,8 +68,16 @@ def was_signalled(machine):
     return Path(machine.directory, "joboutputs/signalled").exists()
 
 
-def start_again(factory):
+def wait_for_exit(factory):
     until(lambda: not factory.running(), PATIENCE_SECONDS, "the factory has exited")
+
+
+def recorded_messages(factory):
+    return [row.message for row in record_of(factory).rows.values()]
+
+
+def start_again(factory):
+    wait_for_exit(factory)
     factory.start(environment={"NOTIFY_SOCKET": ""})
     until(lambda: vacnet(factory, "machines").returncode == 0, PATIENCE_SECONDS, "the factory answers")
 
@@ -112,9 +131,13 @@ def test_root_does_not_open_the_record_of_another_users_factory(factory):
     assert database.stat().st_size == 0
 
 
-def test_the_factory_of_a_cloud_stops_nothing(factory):
-    settings.add(factory, "z", '[runtimes.openstack]\ncloud = "none"\n')
+def test_the_factory_of_a_cloud_stops_nothing(cloud, factory):
+    settings.add(factory, "z", IN_A_CLOUD.format(port=free_ports(1)[0], clouds_file=cloud.clouds_file))
     factory.start()
-    until(lambda: "factory.started" in factory.log.read_text(), PATIENCE_SECONDS, "the factory is ready")
-    factory.stop()
+    until(lambda: running(factory), PATIENCE_SECONDS, "a server runs")
+    (server_id,) = cloud.servers
+    os.kill(factory.pid, signal.SIGTERM)
+    wait_for_exit(factory)
+    run_at_shutdown(factory)
+    assert {one["id"]: one["status"] for one in cloud.servers.values()} == {server_id: "ACTIVE"}
     assert "factory.host-shutdown" not in factory.log.read_text()
