@@ -91,6 +91,7 @@ class RedisClient(Client):
 
     async def close(self) -> None:
         pipeline, self._pipeline, self._generation = self._pipeline, None, None
+        self._watch = ()
         if pipeline:
             await pipeline.leave(self)
 
@@ -139,8 +140,8 @@ class RedisClient(Client):
         return dict(zip(self._lists, map(int, replies[len(self._watch) :]), strict=True)), was_written
 
     async def _count(self) -> Count:
-        if self._pipeline is None:
-            self._watch = () if self.is_shared else await self._allowed_watch()
+        if self._pipeline is None and not self.is_shared:
+            self._watch = await self._allowed_watch()
         pipeline = self._join()
         if self.is_shared:
             pipeline.renew_if_old()

@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 from redis import exceptions
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
-from vacnet.brokers.connections import RECONNECT_SECONDS, Link, TooLargeError, explain
+from vacnet.brokers.connections import MISTAKES, RECONNECT_SECONDS, Link, TooLargeError, explain
 from vacnet.brokers.redis_connection import Command, RedisConnection, first_error, is_busy, refusal
 from vacnet.config.queue import Server
 from vacnet.drivers.base import HangSafeReader
@@ -48,7 +48,8 @@ class RedisPipeline:
         """Goes up whenever the server forgets which keys were read."""
         self._make_link = partial(Link, server, ca_file)
         self._unused_link: Link | None = None
-        """One that reached no server. Reading the certificates for each retry would be costly."""
+        """That of a failed attempt. Reading the certificates for each retry would be costly."""
+        self._link_made_at = 0.0
         self._files = HangSafeReader()
         self._listeners: set[Listener] = set()
         self._unsent: _Requests = {}
@@ -169,15 +170,16 @@ class RedisPipeline:
 
     async def _connect(self) -> RedisConnection:
         link, self._unused_link = self._unused_link, None
-        if link is None:
+        if link is None or time.monotonic() >= self._link_made_at + RECONNECT_SECONDS:
             link = await self._files.run("the queue's certificates", self._make_link)
+            self._link_made_at = time.monotonic()
         redis = RedisConnection(link, database=0)
         try:
             await redis.connect()  # type: ignore[no-untyped-call] # redis-py has no types for it
             await redis.track(self._report_change)
         except BaseException as error:
             redis.abort()
-            if explain(error).code == "queue.unreachable":
+            if explain(error).code not in MISTAKES:
                 self._unused_link = link
             raise
         self._redis, self._connected_at = redis, time.monotonic()

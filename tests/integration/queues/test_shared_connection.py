@@ -58,7 +58,12 @@ def test_a_factory_polls_many_queues_on_one_connection(site, redis):
     target = '[targets.q{0}]\ntarget_share = 1\ncommand = "/bin/sleep 600"\nwork_seconds = 3600\n'
     target += 'queue = {{ kind = "rq", url = "{1}", name = "q{0}" }}\n'
     site.start("".join(target.format(number, redis.url) for number in range(MANY)))
-    site.wait(lambda: all(one.waiting == 0 for one in site.factories[0].space().targets), "all are counted")
+
+    def are_all_counted():
+        space = site.factories[0].space()  # None while a busy host delays the answer
+        return space and all(one.waiting == 0 for one in space.targets)
+
+    site.wait(are_all_counted, "all are counted")
     assert connections(redis) == 1
     redis.stop()
     redis.start()
@@ -156,6 +161,28 @@ async def test_queues_with_workers_wait_on_one_connection_and_then_get_their_own
     redis.run("lpush", "one", "job")
     redis.run("rpop", "one")
     assert await count_all(*queues) == [Count(0, has_moved=True), Count(0)]
+
+
+async def test_a_queue_whose_workers_ended_during_an_outage_is_counted_again(queue, redis):
+    jobs = queue("jobs", kind="celery")
+    jobs.may_share = False
+    await jobs.count()
+    redis.stop()
+    await jobs.failure()
+    jobs.may_share = True
+    redis.start()
+    await jobs.changed()
+    assert await jobs.count() == Count(0, 0)
+
+
+async def test_certificates_are_not_read_for_each_try_of_a_proxy_that_hangs_up(queue, monkeypatch):
+    read = Mock(wraps=tls_context)
+    monkeypatch.setattr("vacnet.brokers.connections.tls_context", read)
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1") as server:
+        jobs = queue("jobs", url=f"rediss://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        for _ in range(3):
+            await jobs.failure()
+    assert read.call_count == 1
 
 
 async def test_certificates_are_read_only_once_while_the_server_is_down(queue, redis, monkeypatch):
