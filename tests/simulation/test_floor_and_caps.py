@@ -74,6 +74,15 @@ def test_larger_workers_with_as_many_slots_in_all_replace_every_small_one(monkey
     assert site.watch(700) == [NEW] * 8
 
 
+def test_a_restart_while_workers_vacate_their_room_stalls_no_rollout(monkeypatch):
+    site = Site(monkeypatch, 4, 4, STAYS + "jobs_per_processor = 1", BUSY)
+    site.deploy(NEW, **DOUBLE)
+    while not any(row.slots_vacated for row in site.rows()):
+        site.run.until(site.clock.now + 0.25)
+    restart(site, [node for node, row in zip(site.nodes, site.rows(), strict=True) if row.slots_vacated])
+    assert site.watch(700) == [NEW] * 8
+
+
 def test_a_rival_leaves_vacated_room_to_the_replacement(monkeypatch):
     site = Site(monkeypatch, 1, 5, STAYS, BUSY, rival=(STAYS, BUSY))
     workers = len(site.serving())

@@ -242,6 +242,8 @@ class Agent:
             if isinstance(event, events.QueueAnswered):
                 target.space.source.record_answer(event, now)
                 target.space.mark_changed()
+                if event.waiting == 0 and target.space.is_dormant:
+                    queue.fall_in_step(target.definition, now)
             else:
                 queue.is_wanted_now |= event.is_back
                 queue.hurry(GAP_SECONDS_MIN if target.status.processors else GAP_SECONDS_COLD, now)
@@ -315,7 +317,7 @@ class Agent:
             if check.suspicion != check.saved_suspicion:
                 check.saved_suspicion = check.suspicion
                 self._effects.append(events.PersistSuspicion(name, check.suspicion))
-            self._effects += target.rollout.at_start.save(name)
+            self._effects += target.rollout.save(name)
         rules = tuple((reason.target, reason.rule) for reason in self.decision.reasons)
         if self.decision.chosen or rules != self._last_rules:  # otherwise it repeats the last decision
             self._effects.append(events.Decided(self.decision))

@@ -194,8 +194,6 @@ class SpaceTarget(msgspec.Struct):
     def ask_if_due(self, now: float) -> Iterator[AskQueue]:
         local, status = self.local, self.status
         if local.queue.should_ask(local.target, self.factory, self.totals.reports.values(), now):
-            if self.is_dormant:
-                local.queue.fall_in_step(local.target, now)
             yield AskQueue(local.target, has_workers=status.machines_running + status.machines_starting > 0)
 
     @property

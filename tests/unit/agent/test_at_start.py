@@ -30,7 +30,7 @@ def test_only_another_known_revision_begins_the_count_again(at_start, revision, 
 
 def test_only_changes_are_saved_and_so_is_the_end(at_start):
     at_start.follow(b"new", 100.0, is_active=False)
-    assert list(at_start.save("app")) == []
+    assert list(at_start.save("app", vacating=0)) == []
     at_start.follow(b"new", 100.0 + RESUME_SECONDS, is_active=False)
-    assert [one.start for one in at_start.save("app")] == [None]
-    assert list(at_start.save("app")) == []
+    assert [one.start for one in at_start.save("app", vacating=0)] == [None]
+    assert list(at_start.save("app", vacating=0)) == []

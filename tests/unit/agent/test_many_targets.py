@@ -95,6 +95,16 @@ def test_empty_queues_are_polled_together_again_after_each_had_a_job_at_another_
     assert polled_at == {"q0": 15.0, "q1": 15.0, "q2": 15.0}
 
 
+def test_a_failed_poll_is_repeated_after_one_period_even_if_its_timer_was_late():
+    agent = make_agent(1, queue=Queue(kind=QueueKind.RQ, url="redis://broker"))
+    answer(agent, 0, 0.1)
+    agent.handle(events.Woke(0), 5.01)
+    answer(agent, None, 5.02)
+    agent.handle(events.Woke(0), 10.0)
+    agent.handle(events.Woke(0), 10.01)
+    assert sum(isinstance(one, events.AskQueue) for one in agent.effects()) == 3
+
+
 def test_a_queue_that_failed_is_polled_as_soon_as_its_broker_is_back():
     agent = make_agent(1)
     answer(agent, None, 0.1)

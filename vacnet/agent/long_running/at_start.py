@@ -29,8 +29,9 @@ class AtStart(msgspec.Struct):
         self._revision, self.began_at, self._replaced = saved.revision, saved.began_at, saved.replaced
         self._saved = saved
 
-    def save(self, target: str) -> Iterator[PersistRollout]:
-        start = RolloutStart(self._revision, self.began_at, self._replaced)
+    def save(self, target: str, vacating: int) -> Iterator[PersistRollout]:
+        """Leave out those `vacating` their room: they may yet cease to count, which a restart would miss."""
+        start = RolloutStart(self._revision, self.began_at, max(0, self._replaced - vacating))
         if (current := start if self.began_at < math.inf else None) != self._saved:
             self._saved = current
             yield PersistRollout(target, current)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
+from vacnet.agent.events import PersistRollout
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.long_running.at_start import AtStart
 from vacnet.agent.long_running.census import Group
@@ -156,9 +157,16 @@ class OwnRollout(msgspec.Struct):
         machines = (one for vacancy in self.vacancies for one in vacancy.machines if not one.waits)
         return [] if self.is_stopped else [one.allocation for one in machines if not one.unfinished]
 
+    @property
+    def _vacating(self) -> int:
+        return sum(len(one.machines) for one in self.vacancies)
+
+    def save(self, target: str) -> Iterator[PersistRollout]:
+        return self.at_start.save(target, self._vacating)
+
     def give_up_vacancies(self) -> None:
         """Leave the room to a target that is below its share, and would have got it without the rollout."""
-        self.at_start.lower(sum(len(one.machines) for one in self.vacancies))
+        self.at_start.lower(self._vacating)
         self.vacancies = []
 
     def _fill_vacancies(self, successor: OwnMachine) -> None:
