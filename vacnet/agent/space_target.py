@@ -193,8 +193,12 @@ class SpaceTarget(msgspec.Struct):
 
     def ask_if_due(self, now: float) -> Iterator[AskQueue]:
         local, status = self.local, self.status
+        if now < local.queue.due:
+            return
         if local.queue.should_ask(local.target, self.factory, self.totals.reports.values(), now):
             yield AskQueue(local.target, has_workers=status.machines_running + status.machines_starting > 0)
+        elif self.is_dormant and not local.queue.failures:
+            local.queue.fall_in_step(local.target, now)
 
     @property
     def is_dormant(self) -> bool:

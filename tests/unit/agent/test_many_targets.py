@@ -95,6 +95,15 @@ def test_empty_queues_are_polled_together_again_after_each_had_a_job_at_another_
     assert polled_at == {"q0": 15.0, "q1": 15.0, "q2": 15.0}
 
 
+def test_a_factory_that_leaves_the_polls_to_another_looks_at_all_empty_queues_together():
+    agent = make_agent(3, queue=Queue(kind=QueueKind.RQ, url="redis://broker"))
+    answer(agent, 0, 0.1)
+    for number, target in enumerate(agent.scheduler.targets.values()):
+        target.local.queue.is_held, target.local.queue.due = True, 2.0 + number  # so it gets no answer
+        list(target.space.ask_if_due(2.0 + number))
+    assert {one.local.queue.due for one in agent.scheduler.targets.values()} == {5.0}
+
+
 def test_a_failed_poll_is_repeated_after_one_period_even_if_its_timer_was_late():
     agent = make_agent(1, queue=Queue(kind=QueueKind.RQ, url="redis://broker"))
     answer(agent, 0, 0.1)

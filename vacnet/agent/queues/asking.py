@@ -121,7 +121,7 @@ class QueueWatch(msgspec.Struct):
             self.due = min(self.due, max(now, self._asked_at + gap))
 
     def fall_in_step(self, target: Target, now: float) -> None:
-        """Bring the next poll forward to that of other queues, so that their requests are batched."""
+        """Bring `due` forward to that of other queues, so that their requests and timers are batched."""
         if target.queue is not None:
             shared_at = (now // target.work_seconds + 1) * target.work_seconds
             self.due = min(self.due, max(shared_at, now + GAP_SECONDS_MIN))
