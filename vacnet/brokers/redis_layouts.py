@@ -120,14 +120,15 @@ class _Task(msgspec.Struct):
     headers: _Headers
 
 
-class _Unacknowledged(msgspec.Struct, array_like=True):
+class _Unacknowledged(msgspec.Struct, array_like=True, dict=True):
     task: _Task
     exchange: str | None
     routing_key: str
 
-    def is_due(self, now: float) -> bool:
+    @cached_property
+    def due_at(self) -> float:
         eta = self.task.headers.eta
-        return eta is None or eta.replace(tzinfo=eta.tzinfo or UTC).timestamp() <= now
+        return 0.0 if eta is None else eta.replace(tzinfo=eta.tzinfo or UTC).timestamp()
 
 
 _Route = tuple[str, str | None]
@@ -156,11 +157,12 @@ class _CeleryReader(SummaryReader[_HeldTasks]):
         (tags,) = await run(("ZREVRANGE", f"{self._prefix}unacked_index", 0, READ_MAX - 1))
         held = await self._entries.read(run, tags)
         due, for_later, now = Counter[_Route](), Counter[_Route](), time.time()
-        for one in held:
-            counts = due if one.is_due(now) else for_later
-            counts[one.exchange or "", one.routing_key] += 1
-            counts[one.exchange or "", None] += 1
-        exchanges = list({one.exchange for one in held if one.exchange})
+        alike = Counter((one.exchange or "", one.routing_key, one.due_at <= now) for one in held)
+        for (exchange, key, is_due), tasks in alike.items():
+            counts = due if is_due else for_later
+            counts[exchange, key] += tasks
+            counts[exchange, None] += tasks
+        exchanges = list({exchange for exchange, _, _ in alike if exchange})
         return _HeldTasks(due, for_later, await self._bindings(run, exchanges))
 
     async def _bindings(self, run: Run, exchanges: list[str]) -> Mapping[str, set[_Route]]:

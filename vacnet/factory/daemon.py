@@ -182,6 +182,8 @@ def usable_peers(settings: Settings) -> tuple[tuple[Peer, ...] | None, tuple[Fil
 POLL_SECONDS = 2.0
 CANCEL_SECONDS = 1.0
 REREADS_MAX = 3
+YOUNG_OBJECTS_MAX = 20_000
+"""The garbage collector runs after so many new objects. That is more than the polls of 256 queues need."""
 
 
 class Watch:
@@ -305,8 +307,7 @@ async def _run(factory: Factory, places: Places, opened: OpenedRecord, *, at_shu
         read_keys()
         read_peers()
         await factory.serve()
-        gc.collect()
-        gc.freeze()  # polling many queues causes full collections, which would scan all modules each time
+        _spare_the_garbage_collector()
 
     reloader = Reloader(
         {
@@ -380,3 +381,10 @@ async def _run_until(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bo
         for task in (working, stopped):
             task.cancel()
         await asyncio.wait((working, stopped))
+
+
+def _spare_the_garbage_collector() -> None:
+    """Keep it from scanning all modules again and again, and the short-lived objects of a round of polls."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(YOUNG_OBJECTS_MAX)

@@ -39,3 +39,22 @@ async def test_a_folder_that_begins_to_hang_hides_no_edit_of_another_target(host
             await eventually(lambda: host.revisions.targets["t0"].files.contents.files)
         finally:
             released.set()
+
+
+async def test_an_edit_is_noticed_when_there_are_more_targets_than_one_sweep_checks(host, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(files_watch, "SWEPT_WATCHES_MAX", 1)
+    async with host.running():
+        host.edit(more_targets(3))
+        await host.settle()
+        watches = [host.revisions.targets[f"t{number}"].files for number in range(3)]
+        await eventually(lambda: all(watch.is_resting for watch in watches))
+        for number in range(3):
+            folder = host.folder.with_name(f"t{number}")
+            folder.mkdir()
+            (folder / "new").touch()
+
+        def are_noticed():
+            host.stage.clock.boot += 0.001
+            return all(watch.contents.files for watch in watches)
+
+        await eventually(are_noticed)

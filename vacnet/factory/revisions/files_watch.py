@@ -1,7 +1,7 @@
 """Notices edits of a target's files, and waits until they are over.
 
 It polls, because that works on every file system. Large trees are read less often. Small ones at rest are
-all checked in one `sweep`, because a timer and a thread for each of hundreds would keep the factory busy.
+checked in one `sweep`, because a timer and a thread for each of hundreds would keep the factory busy.
 """
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ QUIET_SECONDS = 3.0
 RESTLESS_SECONDS = 60.0
 """Files that change for longer are probably written by a program."""
 SWEPT_FILES_MAX = 50
+SWEPT_WATCHES_MAX = 100
+"""More than these take turns."""
 SWEEP_SECONDS = 2.0
 """If a sweep takes longer, each watch looks by itself, so that a file system that hangs delays no other."""
 
@@ -161,7 +163,8 @@ async def sweep(watches: Callable[[], Iterable[FilesWatch]]) -> None:
     while True:
         await tick(POLL_SECONDS)
         if resting := [watch for watch in watches() if watch.is_resting]:
-            await _sweep_once(resting, threads)
+            resting.sort(key=lambda watch: watch.looked_at)
+            await _sweep_once(resting[:SWEPT_WATCHES_MAX], threads)
 
 
 async def _sweep_once(watches: list[FilesWatch], threads: HangSafeReader) -> None:

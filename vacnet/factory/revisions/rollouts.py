@@ -89,7 +89,7 @@ class Rollouts(msgspec.Struct):
                 continue
             stop, revision = self._stops.get(target.name), target.definition.revision
             stop = stop if stop and stop.revision == revision else None
-            if target.rollout.row(target.local, now).stopped:
+            if target.rollout.is_stopped and target.rollout.row(target.local, now).stopped:
                 stops[target.name] = _Stop(
                     revision, stop.problem if stop else await self._explain(target), now
                 )
