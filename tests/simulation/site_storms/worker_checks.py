@@ -48,6 +48,8 @@ class WorkerChecks:
         """Check an effect before it is carried out."""
         if isinstance(what, events.MachineEnded) and not node.machines[what.uuid].is_leaving:
             self._at_start.pop(node.machines[what.uuid].target, None)
+        if isinstance(what, events.Decided):
+            self._note_rivals(node.agent.scheduler.targets.values())
         if not (isinstance(what, events.AskToLeave) and what.by_signal and what.uuid in node.workers):
             return
         worker = node.machines[what.uuid]
@@ -61,6 +63,12 @@ class WorkerChecks:
             self._check_floor(target, worker, known.space.source)
         else:
             self._at_start.pop(worker.target, None)
+
+    def _note_rivals(self, targets):
+        """A target that is below its share may take the room that workers have vacated."""
+        for target in targets:
+            if any(one.processors_kept for one in targets if one is not target):
+                self._at_start.pop(target.name, None)
 
     def _check_room(self, node, target, vacating):
         free = node.whole
