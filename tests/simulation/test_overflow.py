@@ -121,6 +121,15 @@ def test_no_spare_machine_waits_in_reserve(worker):
     assert (len(rented(run.until(HOUR))), rented(run, now_running(run))) == (3, [])
 
 
+def test_a_factory_in_reserve_replaces_a_worker_that_hangs_on_a_full_host(monkeypatch):
+    payload = burst(1, seconds=5) + "counts_running = true"
+    run = site(WORKERS["stays"] + "fizzle_seconds = 10\n", payload, hosts=1, processors=1)
+    with monkeypatch.context() as hang:
+        hang.setattr(run.space.workloads["ci"], "start", lambda _: None)
+        run.until(70)
+    assert run.until(200 + DELAY).jobs_started("ci") == 1
+
+
 def test_a_target_without_a_count_never_runs_in_reserve():
     run = site("target_share = 1", "work_seconds = 3000", hosts=1).until(HOUR)
     assert (len(now_running(run)), rented(run), held_back(run)) == (8, [], HeldBack.NO_COUNT)
