@@ -20,7 +20,7 @@ from tests.simulation.payloads import Queue
 from tests.simulation.reserved import NoMoreThanLacking
 from tests.simulation.why_checker import wrong
 from vacnet.agent.claims import RoomDemand
-from vacnet.agent.reservation import KeepRoom
+from vacnet.agent.room.reservation import KeepRoom
 from vacnet.decide.shares import Quota
 from vacnet.view.why import why_of
 

@@ -38,6 +38,7 @@ _MAIN_SETTINGS = {
     "targets.NAME.memory_per_processor": "The memory that a worker gets for each of its processors.",
     "targets.NAME.stop_signal": "The signal that makes the worker finish its job and exit.",
     "targets.NAME.idle_seconds": "How long the last idle worker keeps running.",
+    "targets.NAME.min_machines_running": "The number of workers that always run, across all hosts.",
     "targets.NAME.max_machines_running": "The maximum number of workers across all hosts.",
     "space.name": "Hosts with the same space name and key work together.",
     "factory.processors": "The number of processors that this host offers. The default is all of them.",
@@ -69,8 +70,8 @@ _OPTION_GROUPS = (
     _Group(
         "Shares and limits",
         "These options decide how processors are divided among the targets.",
-        "target_share share_half_life_days group max_machines_running max_processors_running "
-        "max_machines_per_factory",
+        "target_share share_half_life_days group min_machines_running max_machines_running "
+        "max_processors_running max_machines_per_factory",
     ),
     _Group(
         "The size of a worker",

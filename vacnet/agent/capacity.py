@@ -12,13 +12,15 @@ from contextlib import contextmanager
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.agent.claims import AwaitedRoom, OwnClaim, OwnReservation, OwnTurn
+from vacnet.agent.claims import OwnClaim, OwnReservation, OwnTurn
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.long_running.own_rollout import OwnRollout
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
+from vacnet.agent.room.awaited import AwaitedRoom
+from vacnet.agent.room.starvation import Starvation
 from vacnet.agent.space_target import SpaceTarget, new_space_target
-from vacnet.api.rules import Reason, Rule
+from vacnet.api.rules import LACKS_ROOM, Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import gpus, placement
 from vacnet.decide.demand import Demand
@@ -46,6 +48,7 @@ class ScheduledTarget(msgspec.Struct):
     claim: OwnClaim
     reservation: OwnReservation
     awaited: AwaitedRoom = msgspec.field(default_factory=AwaitedRoom)
+    starvation: Starvation = msgspec.field(default_factory=Starvation)
     turn: OwnTurn = msgspec.field(default_factory=OwnTurn)
     rollout: OwnRollout = msgspec.field(default_factory=OwnRollout)
     offered: bool = True
@@ -68,6 +71,8 @@ class ScheduledTarget(msgspec.Struct):
     """Until when its probe leaves the room that its last epilog has freed to other targets."""
     is_candidate: bool = False
     """Whether this factory could start a machine of it now."""
+    able_since: float = math.inf
+    """Since when nothing but room or a cap has kept it from that."""
     reason: Reason | None = None
     """What the last decision said about it."""
     resume_at: float = math.inf
@@ -81,6 +86,11 @@ class ScheduledTarget(msgspec.Struct):
     def may_roll_out(self) -> bool:
         """Return whether it may have machines to replace, or awaits the first one of a new revision."""
         return self.has_long_running or self.has_spares or self.rollout.has_run is False
+
+    def note_constraint(self, unmet: Rule | None, now: float) -> None:
+        self.is_candidate = unmet is None
+        is_able = unmet is None or unmet is Rule.CAP_SPACE or unmet in LACKS_ROOM
+        self.able_since = min(self.able_since, now) if is_able else math.inf
 
     def pause_after_bug(self, now: float) -> None:
         """Leave it out of decisions for a while, and give up its claims, its room and its turn to ask."""
@@ -254,11 +264,17 @@ class Capacity(msgspec.Struct):
         return 0 if is_unfit else processors_possible(target.definition, self.whole())
 
     def _claimed(self, except_target: str, now: float) -> Iterator[Allocation]:
-        """Yield what other targets claim. Of two that await room, the one that asked first gets it first."""
+        """Yield what other targets claim, keep or await.
+
+        A missing minimum comes first. Of two targets that await room, the one that asked first gets it first.
+        """
         own = self.targets.get(except_target)
         own_at = own.awaited.asked_at if own is not None else None
         for target in self.occupants():
             if target is own or (own is not None and own.may_borrow(target, now)):
+                continue
+            if own is not None and own.demand.for_minimum and not target.demand.for_minimum:
+                yield Allocation(target.definition, target.claim.processors, machines=target.claim.machines)
                 continue
             if target.rollout.vacancies:
                 yield from target.rollout.room_kept()

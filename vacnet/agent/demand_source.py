@@ -4,7 +4,7 @@
 | --- | --- | --- |
 | probed | to look for work | `DemandSource` itself |
 | counted | for the jobs that a queue has counted | `queues.answers.CountedQueue` |
-| long-running | for the load of a queue, and stay | `long_running.demand.LongRunningDemand` |
+| long-running | for the load of a queue or a minimum, and stay | `long_running.demand.LongRunningDemand` |
 
 A machine outlives an edit that gives its target another source. So what concerns a single machine asks that
 machine (`OwnMachine.is_serving`), and `ScheduledTarget.has_long_running` says whether any may be left.
@@ -61,6 +61,8 @@ class DemandSource(msgspec.Struct):
     """Whether each machine is started for particular jobs."""
     can_move: ClassVar[bool] = False
     """Whether a machine may be asked to leave so that one on another host takes over."""
+    takes_over: bool = False
+    """Whether this host wants one more machine, so that a minimum is on more hosts."""
 
     # --- what happens -----------------------------------------------------------------------------------
 
@@ -127,6 +129,11 @@ class DemandSource(msgspec.Struct):
     def stuck_since(self) -> float:
         """Since when jobs have waited beside spare machines, and none was taken."""
         return math.inf
+
+    @property
+    def start_seconds(self) -> float:
+        """How long a machine that is asked to leave and comes back takes until its first job."""
+        return 0.0
 
     @property
     def needs_every_answer(self) -> bool:

@@ -1,4 +1,4 @@
-"""The two random draws of a choice: whether an open target takes part, and which target wins."""
+"""Of the targets that are ready: which go first, which take part in the draw, and which wins."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ from collections.abc import Sequence
 from random import Random
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.members import CountedMembers
 from vacnet.api.rules import Reason, Rule
-from vacnet.decide import tickets
+from vacnet.decide import resources, tickets
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.resources import Resource
 from vacnet.decide.shares import KNOWN_SECONDS, Choice, draw, free_soon
 
 
@@ -25,6 +27,36 @@ class Draws(msgspec.Struct, frozen=True):
     pause: float
     space_processors: int
     now: float
+
+    def has_room_for_all(self, ready: Sequence[ScheduledTarget], space_free: int) -> bool:
+        """Return whether all that could start here is for counted jobs that the space has room for."""
+        if not all(one.status.has_known_jobs and not tickets.is_capped(one.definition) for one in ready):
+            return False
+        wanting = (target for target in self.capacity.targets.values() if target.is_candidate)
+        if sum(one.demand.wanted * one.definition.min_processors for one in wanting) > space_free:
+            return False
+        if (resource := self._scarce(ready)) is Resource.PROCESSORS:
+            return True
+        needs = (
+            one.demand.wanted * resource.used_by(one.definition, one.definition.min_processors)
+            for one in ready
+        )
+        return sum(needs) <= resource.amount_in(self.capacity.free(self.now))
+
+    def first_in_line(self, ready: Sequence[ScheduledTarget]) -> Sequence[ScheduledTarget]:
+        """Return the targets that the room is meant for, or all if it goes by shares."""
+        now = self.now
+        has_waited = any(one.starvation.is_starved and now >= one.starvation.rest_until for one in ready)
+        return (
+            [one for one in ready if one.demand.for_minimum]
+            or [one for one in ready if one.processors_kept]
+            or [one for one in ready if now < one.starvation.slice_until]
+            or [
+                one
+                for one in ready
+                if not (has_waited and one.has_long_running and now < one.starvation.rest_until)
+            ]
+        )
 
     def takes_part(self, target: ScheduledTarget) -> bool:
         """Return whether a target takes part in this choice: always with a ticket, at random if open."""
@@ -56,6 +88,9 @@ class Draws(msgspec.Struct, frozen=True):
         return min(tickets.DRAW_SECONDS, self.pause / likely) if likely else tickets.DRAW_SECONDS
 
     def by_share(self, targets: Sequence[ScheduledTarget]) -> Choice:
+        """Draw a target. If processors do not run out first, shares are of the resource that does."""
+        if (resource := self._scarce(targets)) is not Resource.PROCESSORS:
+            return self._by_share_of(resource, targets)
         contenders = [target.contender() for target in targets]
         size = max(target.definition.max_processors for target in targets)
         own = (
@@ -65,6 +100,25 @@ class Draws(msgspec.Struct, frozen=True):
         running = sum(contender.running for contender in contenders)
         free = self.members.free_work(size, self.members.rules.choice_seconds) + own
         return draw(contenders, running, free, self.rng, self._ending(targets))
+
+    def _scarce(self, targets: Sequence[ScheduledTarget]) -> Resource:
+        """Return what runs out first here. Among pilots without a count, only processors are shared."""
+        has_rivals = len(targets) > 1 and any(one.demand.is_known for one in targets)
+        if not (has_rivals and self.members.rules.shares_resources):
+            return Resource.PROCESSORS
+        return resources.runs_out_first(self.capacity.whole(), [one.definition for one in targets])
+
+    def _by_share_of(self, resource: Resource, targets: Sequence[ScheduledTarget]) -> Choice:
+        """A target that needs twice as much for each processor is due half as many processors."""
+        rates = [resources.per_processor(resource, one.definition) for one in targets]
+        plain = [one.contender() for one in targets]
+        contenders = [replace(one, share=one.share / rate) for one, rate in zip(plain, rates, strict=True)]
+        fitting = resource.amount_in(self.capacity.free(self.now)) / min(rates)
+        size = max(one.definition.max_processors for one in targets)
+        free = free_soon(int(fitting), size, self.pause) * self.capacity.host.settings.weight
+        choice = draw(contenders, sum(one.running for one in plain), free, self.rng)
+        lots = (replace(lot, share=one.share) for lot, one in zip(choice.lots, plain, strict=True))
+        return replace(choice, lots=tuple(lots))
 
     def _ending(self, targets: Sequence[ScheduledTarget]) -> dict[str, float]:
         """Credit a surge of ends on other hosts to the target whose machine has just ended here."""

@@ -4,7 +4,7 @@
 
     status of each target in the space (`space_target`)
         -> shares with memory (`share_memory`), machines that are not needed (`leaving`, `spares`)
-        -> room for targets below their share (`take_back`, `reservation`)
+        -> room for targets that are due more (`room`)
         -> per target: what keeps it from starting here (`constraints`), its ticket (`claims`) or turn
         -> pick one of the targets that could start now, at random by share -> claim or start (`starts`)
 
@@ -32,21 +32,22 @@ from vacnet.agent.fitness import announce_need, fitness_of
 from vacnet.agent.growth import RoomToGrow
 from vacnet.agent.local_target import LocalTarget, new_local_target
 from vacnet.agent.long_running.leaving import Leaving
+from vacnet.agent.long_running.minimum import review_take_over
 from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.members import CountedMembers, members_of, rule_version_of
 from vacnet.agent.readiness import Host
-from vacnet.agent.reservation import KeepRoom
+from vacnet.agent.room.reservation import KeepRoom
+from vacnet.agent.room.standing import Standings, announce_possible
+from vacnet.agent.room.take_back import TakeBack
 from vacnet.agent.saved_target import SavedTarget
 from vacnet.agent.share_memory import ShareMemory
 from vacnet.agent.space_target import new_space_target
 from vacnet.agent.spares import Spares, edit
-from vacnet.agent.standing import announce_possible, standings
 from vacnet.agent.starts import Starts
-from vacnet.agent.take_back import TakeBack
 from vacnet.agent.turns import Turns
 from vacnet.api.rules import LACKS_ROOM, Decision, Reason, Rule
 from vacnet.config.model import Target
-from vacnet.decide import placement, tickets
+from vacnet.decide import placement
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
 from vacnet.decide.rule_version import FIRST_RULES, Rules
 from vacnet.decide.shares import KNOWN_SECONDS, Choice
@@ -331,6 +332,8 @@ class Scheduler:
                 self._update(target, now)
                 self._review_rollout(target, now)
             self.wake(look.due)
+            if review_take_over(target, self.capacity, now):
+                self._update(target, now)
 
     def _review_spares(self, now: float) -> None:
         """Stop idle machines that are not needed, and let the missing spare machines count as demand."""
@@ -360,26 +363,27 @@ class Scheduler:
             ):
                 target.space.mark_changed()
                 self._update(target, now)
+            target.starvation.follow(target.space.status, now, may_have_work=target.may_have_work)
         if not takes_back:
             return
-        found = standings(self.targets, self.space_capacity, self.settings.weight)
+        found = Standings(self.targets, self.space_capacity, self.settings.weight, self.rules)
         factories = members.live + 1
         look = TakeBack(self.capacity, found, self.space_processors, factories, self.rng, now, self.rules)
-        for target in self.in_turn():
+        for target in self.in_turn(look.in_order()):
             self.effects += look.review(target)
-            self.wake(target.awaited.due)
+        self.wake(look.due)
 
     def keep_room(self, now: float) -> KeepRoom:
         """Return a look at the room that is kept for large targets."""
-        factories = self.members(now).live + 1
+        members = self.members(now)
         return KeepRoom(
-            self.capacity, self.large, self.space_processors, self.space_capacity, factories, self.rng, now
+            self.capacity, self.large, self.space_processors, self.space_capacity, members, self.rng, now
         )
 
     def _advance_claim(self, target: ScheduledTarget, growth: RoomToGrow, now: float) -> bool:
         """Update a target's claim; return whether a machine could be claimed or started now."""
         unmet = StartCheck(target, self.capacity, now).first_unmet()
-        target.is_candidate = unmet is None
+        target.note_constraint(unmet, now)
         if now < target.others_first_until:
             self.wake(target.others_first_until)
         claim, status = target.claim, target.status
@@ -451,17 +455,15 @@ class Scheduler:
     def _choose(self, ready: Sequence[ScheduledTarget], members: CountedMembers, now: float) -> Choice | None:
         """Pick one of the targets that are ready, at random by share, and claim or start it."""
         draws = Draws(self.capacity, members, self.rng, self.pause, self.space_processors, now)
-        if self._has_room_for_all(ready):
+        if draws.has_room_for_all(ready, self.space_free):
             return self._start_turn(ready, draws, now)
         if now < self.next_choice_at:
             self.wake(self.next_choice_at)
             _pass_over(ready, Rule.CHOICE_PAUSE)
             return None
         self.next_choice_at = now + self.pause
-        reserved = [target for target in ready if target.processors_kept]
-        if reserved:
-            _pass_over(ready, Rule.CHOICE_KEPT)
-        drawn = [target for target in self.in_turn(reserved or ready) if draws.takes_part(target)]
+        _pass_over(ready, Rule.CHOICE_KEPT)
+        drawn = [target for target in self.in_turn(draws.first_in_line(ready)) if draws.takes_part(target)]
         if not drawn:
             self.wake(now + min(draws.seconds_to_start(target) for target in ready))
             return None
@@ -473,16 +475,9 @@ class Scheduler:
         self.wake(now if chosen.claim.claimed_at is None else chosen.claim.due)
         return self.choice
 
-    def _has_room_for_all(self, ready: Sequence[ScheduledTarget]) -> bool:
-        """Return whether all that could start here is for counted jobs that the space has room for."""
-        if not all(one.status.has_known_jobs and not tickets.is_capped(one.definition) for one in ready):
-            return False
-        wanting = (target for target in self.targets.values() if target.is_candidate)
-        return sum(one.demand.wanted * one.definition.min_processors for one in wanting) <= self.space_free
-
     def _start_turn(self, ready: Sequence[ScheduledTarget], draws: Draws, now: float) -> Choice:
         """Start all machines of one target without a pause; those that are hardest to place first."""
-        chosen = max(ready, key=lambda one: (one.processors_kept, placement.needs(one.definition)))
+        chosen = max(draws.first_in_line(ready), key=lambda one: placement.needs(one.definition))
         _pass_over(ready, Rule.SHARE_OTHER)
         self.choice, self.chosen_at = draws.by_share([chosen]), now
         self.deciding_for = chosen

@@ -19,7 +19,7 @@ from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.set_aside import has_found_work
 from vacnet.agent.queues.spare_count import surplus_slots
-from vacnet.agent.standing import ROUNDING
+from vacnet.agent.room.standing import ROUNDING
 from vacnet.api.rules import Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 
 import msgspec
@@ -10,6 +11,7 @@ from msgspec.structs import replace
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.api.rules import Reason, Rule
 from vacnet.decide import host_order, placement, tickets
+from vacnet.decide.demand import DemandKind
 from vacnet.decide.host_order import Line, Place
 from vacnet.decide.shares import KNOWN_SECONDS
 from vacnet.decide.target_status import TargetReport
@@ -39,9 +41,11 @@ class Turns(msgspec.Struct, frozen=True):
         own = TargetReport(factory, live=True, keeps_tickets=True, row=row)
         tier, candidates = space.tier_of(factory), space.status.candidates
         reports = (own, *(space.totals.reports[name] for name in candidates if space.tier_of(name) == tier))
-        is_counted = space.status.demand.is_dealt
+        is_counted, spreads = space.status.demand.is_dealt, _spreads(target)
         return {
-            one.factory: host_order.place_of(one, has_started=is_counted and space.has_started(one.factory))
+            one.factory: host_order.place_of(
+                one, has_started=is_counted and space.has_started(one.factory), spreads=spreads
+            )
             for one in reports
         }
 
@@ -51,23 +55,31 @@ class Turns(msgspec.Struct, frozen=True):
         wanted = min(tickets.jobs_left(status, status.claims), tickets.machines_left(status))
         if not wanted:
             turn.reset()
-            served = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.demand.waiting})
-            target.reason = served if status.demand.has_count else Reason(target.name, Rule.QUEUE_UNANSWERED)
+            target.reason = _why_none_is_wanted(target)
             return False
         if overflow := target.space.overflow:
             wanted = min(wanted, overflow.machines)
-            # Others of its tier come out of reserve at the same moment, and have yet to be heard.
-            if self.now < (heard_at := overflow.offered_at + target.definition.claim_wait_seconds):
-                turn.reset()
-                turn.due, target.reason = heard_at, Reason(target.name, Rule.CAP_CLAIMED)
-                return False
+        if self.now < (heard_at := self._others_heard_at(target)):
+            turn.reset()
+            turn.due, target.reason = heard_at, Reason(target.name, Rule.CAP_CLAIMED)
+            return False
         places = self.places(target)
         own, room = places[target.claim.factory], self.capacity.can_start(target, self.now)
         if not (own.is_full or own.has_started):  # the others count on no more room than they know of
             room = min(room, own.room)
         most = wanted if self.packs else host_order.even_part(wanted, places.values())
+        if _spreads(target):
+            most = host_order.even_part(wanted, places.values(), batch=1)
         line = host_order.line_of(own, places.values(), wanted, most)
         return self._review(target, line, room, target.definition.claim_wait_seconds)
+
+    def _others_heard_at(self, target: ScheduledTarget) -> float:
+        """Return until when other hosts may have become candidates at the same moment, and be unheard."""
+        if overflow := target.space.overflow:  # others of its tier come out of reserve
+            return overflow.offered_at + target.definition.claim_wait_seconds
+        if target.demand.for_minimum:  # all start up, or get the setting, and wait for no queue
+            return target.able_since + 2 * KNOWN_SECONDS
+        return -math.inf
 
     def for_open_target(self, target: ScheduledTarget) -> bool:
         """Do the same for an open target without a count. Any host may go unless room is to spare."""
@@ -98,3 +110,15 @@ class Turns(msgspec.Struct, frozen=True):
         target.turn.review(line, room, turn_seconds, self.now)
         target.reason = Reason(target.name, Rule.ORDER_OTHER_HOST, numbers={"rank": line.rank})
         return target.turn.machines > 0
+
+
+def _spreads(target: ScheduledTarget) -> bool:
+    """Return whether the next machines belong to a minimum, and so go to the hosts that have the fewest."""
+    return target.demand.for_minimum > 0 or target.space.source.takes_over
+
+
+def _why_none_is_wanted(target: ScheduledTarget) -> Reason:
+    demand = target.demand
+    if demand.has_count:
+        return Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": demand.waiting})
+    return Reason(target.name, Rule.MINIMUM_MET if demand.kind is DemandKind.FIXED else Rule.QUEUE_UNANSWERED)

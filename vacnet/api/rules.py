@@ -68,6 +68,7 @@ class Rule(enum.StrEnum):
     QUEUE_UNANSWERED = "queue.unanswered"
     QUEUE_EMPTY = "queue.empty"
     QUEUE_SERVED = "queue.served"
+    MINIMUM_MET = "minimum.met"
     SHARE_GROWING = "share.growing"
     ORDER_OTHER_HOST = "order.other-host"
     CLAIM_OUTBID = "claim.outbid"
@@ -98,7 +99,7 @@ LACKS_ROOM = frozenset(
 """Only room is missing, so a factory may keep some or take some back. With `FIT_NONE`, machines have it."""
 HOST_IN_USE = frozenset({Rule.FIT_NONE, Rule.SHARE_OTHER})
 """Other machines use the host. All is well with that if the target has its share."""
-NO_JOB_KNOWN = frozenset({Rule.QUEUE_UNANSWERED, Rule.QUEUE_EMPTY, Rule.QUEUE_SERVED})
+NO_JOB_KNOWN = frozenset({Rule.QUEUE_UNANSWERED, Rule.QUEUE_EMPTY, Rule.QUEUE_SERVED, Rule.MINIMUM_MET})
 """The queue has named no job that lacks a machine."""
 FOR_PILOTS = frozenset(
     {
@@ -228,6 +229,7 @@ ADVICE: Mapping[Rule, Advice] = {
     Rule.QUEUE_UNANSWERED: Advice(NO_START),
     Rule.QUEUE_EMPTY: Advice("a machine starts when a job is waiting"),
     Rule.QUEUE_SERVED: Advice("all waiting jobs have a machine"),
+    Rule.MINIMUM_MET: Advice("it has all the workers that min_machines_running asks for"),
     Rule.SHARE_GROWING: Advice(
         "it has its share; more machines start when the other targets have their shares"
     ),

@@ -182,6 +182,7 @@ SIMULATED_OPTIONS = (
     "gain",
     "claim_wait_seconds",
     "jobs_per_processor",
+    "min_machines_running",
     "max_machines_running",
     "max_processors_running",
     "max_machines_per_factory",

@@ -35,6 +35,7 @@ def find_contradictions(target: Target, *, may_run_processes: bool, from_pipe: b
     yield from _check_long_running(target)
     yield from _check_find_work(target)
     yield from _check_spares(target)
+    yield from _check_minimum(target)
     yield from _check_virtual_machine(target)
     yield from _check_network(target)
     yield from _check_private(target)
@@ -111,12 +112,12 @@ def _check_long_running(target: Target) -> Iterator[_Found]:
         yield ("queue", "work_command"), Problem("target.two-counts", text, "remove one of them")
     if not target.is_long_running:
         return
-    if not target.has_count:
+    if not (target.has_count or target.min_machines_running):
         text = (
             "idle_seconds is set, but without a queue or work_command vacnet cannot tell when workers are "
             "needed"
         )
-        remedy = "set queue or work_command, or set idle_seconds to 0"
+        remedy = "set queue, work_command or min_machines_running, or set idle_seconds to 0"
         yield ("idle_seconds", "queue", "work_command"), Problem("target.idle-needs-count", text, remedy)
     if KIND_OF_MODEL[target.machine_model] == "VM" and not target.command:
         text = "idle_seconds is set, but vacnet cannot send a signal to a worker in a virtual machine"
@@ -164,6 +165,26 @@ def _check_spares(target: Target) -> Iterator[_Found]:
         )
         remedy = "set proof to job_started and make the worker write that file, or set spare_machines to 0"
         yield ("spare_machines", "proof"), Problem("target.spares-need-proof", text, remedy)
+
+
+def _check_minimum(target: Target) -> Iterator[_Found]:
+    if not (minimum := target.min_machines_running):
+        return
+    if not target.is_long_running:
+        text = "min_machines_running is set, but it applies only to long-running workers"
+        remedy = "set idle_seconds if the workers run until they get a signal; otherwise use spare_machines"
+        if KIND_OF_MODEL[target.machine_model] == "VM":
+            remedy = "use spare_machines for virtual machines"
+        yield (
+            ("min_machines_running", "idle_seconds"),
+            Problem("target.minimum-not-long-running", text, remedy),
+        )
+    needed = {"max_machines_running": minimum, "max_processors_running": minimum * target.min_processors}
+    for option, least in needed.items():
+        if 0 < (cap := getattr(target, option)) < least:
+            text = f"{option} ({cap}) is too low for min_machines_running ({minimum})"
+            remedy = f"raise {option} to {least}, or lower min_machines_running"
+            yield (option, "min_machines_running"), Problem("target.max-below-min", text, remedy)
 
 
 def _check_virtual_machine(target: Target) -> Iterator[_Found]:

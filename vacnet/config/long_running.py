@@ -15,7 +15,8 @@ MIN_WALLCLOCK_SECONDS = 600
 
 def with_long_running_defaults(target: Target, written: Container[str]) -> Target:
     """Return the target with these values for the options that are not `written`."""
-    if "idle_seconds" not in written and target.has_count and target.runs_as_is:
+    is_counted_or_fixed = target.has_count or target.min_machines_running
+    if "idle_seconds" not in written and is_counted_or_fixed and target.runs_as_is:
         target = replace(target, idle_seconds=IDLE_SECONDS)
     if not target.is_long_running:
         return target

@@ -280,6 +280,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     exit_codes: Annotated[Mapping[int, int], Setting(values.exit_codes(), pipe=True)] = MappingProxyType({})
     """Maps exit codes to shutdown codes, for machines that write no shutdown message. Use 390 for a worker
     that exits when its queue is empty, whether or not it has done any work."""
+    min_machines_running: Annotated[int, Setting(integer(0, 10_000))] = 0
+    """The number of long-running workers that [always run](minimum.md) in the whole space, and never give way
+    to other targets. Without `queue` or `work_command`, exactly this many run."""
     max_machines_running: Annotated[int, Setting(_LIMIT)] = 0
     """The maximum number of the target's machines in the whole space. 0 means no limit."""
     max_processors_running: Annotated[int, Setting(_LIMIT)] = 0

@@ -73,7 +73,7 @@ _EVERYWHERE = (
     *("backoff_seconds", "backoff_max_seconds", "gain", "claim_wait_seconds"),
     *("fizzle_seconds", "heartbeat_file", "proof_seconds", "find_work_seconds"),
     *("queue", "work_command", "spare_machines"),
-    *("max_machines_running", "max_processors_running", "max_machines_per_factory"),
+    *("min_machines_running", "max_machines_running", "max_processors_running", "max_machines_per_factory"),
     *("token_file", "token_command", "prolog_command", "epilog_command", "health_command"),
 )
 

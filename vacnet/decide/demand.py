@@ -22,6 +22,8 @@ class DemandKind(enum.Enum):
     """The number of long-running workers follows the load. They are dealt out in the order of hosts."""
     UNANSWERED = enum.auto()
     """Their queue cannot be asked. None leaves, and one is started if there is none."""
+    FIXED = enum.auto()
+    """They have no queue. As many run as `min_machines_running` says."""
 
 
 class Demand(msgspec.Struct, frozen=True, gc=False):
@@ -38,6 +40,14 @@ class Demand(msgspec.Struct, frozen=True, gc=False):
     """Machines that wait ready, or boot, beyond those for the waiting jobs."""
     spare_wanted: int = 0
     """How many more of those `spare_machines` asks for; 0 while jobs need machines."""
+    idle: int = 0
+    """Long-running workers above the minimum that seem to have no job, while none waits."""
+    surely_idle: int = 0
+    """The same, but 0 if they may well be busy, or were missed the last time that they gave way."""
+    for_minimum: int = 0
+    """How many of the wanted machines `min_machines_running` needs."""
+    beyond_caps: int = 0
+    """How many of those start in spite of the caps, because machines on silent hosts fill them."""
 
     @property
     def is_known(self) -> bool:
@@ -45,7 +55,7 @@ class Demand(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def has_count(self) -> bool:
-        return self.is_known and self.kind is not DemandKind.UNANSWERED
+        return self.kind not in {DemandKind.UNKNOWN, DemandKind.UNANSWERED, DemandKind.FIXED}
 
     @property
     def is_empty(self) -> bool:

@@ -54,16 +54,25 @@ class Place(NamedTuple):
     has_started: bool
     """A host that has started its part goes to the end, so the parts of the others stay as they were."""
     doubted: bool
+    workers: int
+    """Counted only while the target is below its minimum, which should be on different hosts."""
     needed: int
     room: int
     lot: int
     """The same for all targets, so that they fill the same hosts."""
 
 
-def place_of(report: TargetReport, *, has_started: bool) -> Place:
+def place_of(report: TargetReport, *, has_started: bool, spreads: bool = False) -> Place:
     row = report.row
+    workers = row.workers.count if spreads and row.workers else 0
     return Place(
-        not row.can_start, has_started, row.doubted, -row.unneeded, row.can_start, lot(report.factory)
+        not row.can_start,
+        has_started,
+        row.doubted,
+        workers,
+        -row.unneeded,
+        row.can_start,
+        lot(report.factory),
     )
 
 
@@ -96,13 +105,13 @@ def line_of(own: Place, places: Iterable[Place], wanted: int, most: int) -> Line
     return Line(wanted, sum(min(most, wanted, place.room) for place in places if place < own), most)
 
 
-def even_part(wanted: int, places: Iterable[Place]) -> int:
-    """Return how many machines of a burst one host takes: `BATCH`, or more if the others need it to."""
-    if wanted <= BATCH:
-        return BATCH
+def even_part(wanted: int, places: Iterable[Place], batch: int = BATCH) -> int:
+    """Return how many machines of a burst one host takes: a `batch`, or more if the others need it to."""
+    if wanted <= batch:
+        return batch
     left, rooms = wanted, sorted(place.room for place in places if not place.has_started)
     for number, room in enumerate(rooms):
         if room >= (part := math.ceil(left / (len(rooms) - number))):
-            return max(BATCH, part)
+            return max(batch, part)
         left -= room
     return wanted

@@ -6,7 +6,7 @@ import msgspec
 
 from vacnet.decide import tickets
 
-SIZE_VERSION, WORKERS_VERSION, DEMAND_VERSION, MEMORY_VERSION = 2, 3, 4, 5
+SIZE_VERSION, WORKERS_VERSION, DEMAND_VERSION, MEMORY_VERSION, RESOURCES_VERSION = 2, 3, 4, 5, 6
 
 
 class Rules(msgspec.Struct, frozen=True):
@@ -32,6 +32,11 @@ class Rules(msgspec.Struct, frozen=True):
     @property
     def remembers_shares(self) -> bool:
         return self.version >= MEMORY_VERSION
+
+    @property
+    def shares_resources(self) -> bool:
+        """Whether shares apply to all resources, idle workers give way, and busy ones take turns."""
+        return self.version >= RESOURCES_VERSION
 
     def choice_seconds(self, processors: int) -> float:
         """Return how long a factory with this many processors pauses between two choices."""

@@ -195,9 +195,22 @@ def deficit(name: str, contenders: Sequence[Contender], capacity: float) -> floa
 
 
 def fair_shares(
+    contenders: Sequence[Contender],
+    demands: Mapping[str, float],
+    capacity: float,
+    minimums: Mapping[str, float] = MappingProxyType({}),
+) -> dict[str, float]:
+    """Divide `capacity` by shares, but give no target more than it demands, or less than its minimum."""
+    shares = _max_min_fair(contenders, demands, capacity)
+    if not (raised := {name: least for name in shares if shares[name] < (least := minimums.get(name, 0.0))}):
+        return shares
+    others = [one for one in contenders if one.target not in raised]
+    return raised | fair_shares(others, demands, max(0.0, capacity - sum(raised.values())), minimums)
+
+
+def _max_min_fair(
     contenders: Sequence[Contender], demands: Mapping[str, float], capacity: float
 ) -> dict[str, float]:
-    """Divide `capacity` by shares, but give no target more than it demands (weighted max-min fairness)."""
     shares = {one.target: 0.0 for one in contenders}
     sharing = [one for one in contenders if one.share > 0]
     total = sum(one.share for one in sharing)

@@ -82,6 +82,7 @@ class Sums(NamedTuple):
     jobs_doubted: int = 0
     workers: int = 0
     worker_processors: int = 0
+    machines_silent: int = 0
 
 
 class QueueAnswer(NamedTuple):
@@ -217,6 +218,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
     unproven = successors = proven = running = starting = processors = awaited = starts = jobs = doubted = 0
     work = leaving = possible = 0.0
+    silent = sum([one.row.machines_running + one.row.machines_starting for one in reports if not one.live])
     counted: list[TargetReport] = []
     workers = [workers_of(report.row) for report in reports if report.row.jobs_unproven and report.live]
     for report in reports:
@@ -259,6 +261,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         jobs_doubted=doubted,
         workers=sum([one.count for one in workers]),
         worker_processors=sum([one.processors for one in workers]),
+        machines_silent=silent,
     )
 
 
@@ -396,6 +399,8 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     workers: int = 0
     worker_processors: int = 0
     """Long-running workers on live hosts that were not asked to leave, and their processors."""
+    machines_silent: int = 0
+    """The running and starting machines of factories that are not live."""
     jobs_set_aside: int = 0
     """The part of the count that machines could not take."""
     demand: Demand = Demand()

@@ -343,6 +343,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.QUEUE_UNANSWERED: _unanswered,
     Rule.QUEUE_EMPTY: "no jobs are waiting in its queue",
     Rule.QUEUE_SERVED: _served,
+    Rule.MINIMUM_MET: "it has no queue, and as many workers run as min_machines_running says",
     Rule.SHARE_GROWING: "the free processors are kept for growing targets that have smaller machines",
     Rule.ORDER_OTHER_HOST: _other_host,
     Rule.CLAIM_OUTBID: "other factories have started the machines that were needed",
@@ -355,7 +356,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.TICKET_CLAIMED: "this factory will start a machine shortly, unless another factory is faster",
     Rule.OPEN_NOT_DRAWN: "hosts take turns at random, so that not too many machines look for work at once",
     Rule.CHOICE_PAUSE: "this factory could start a machine, but it pauses briefly between decisions",
-    Rule.CHOICE_KEPT: "this factory could start a machine, but the target it is keeping room for comes first",
+    Rule.CHOICE_KEPT: "this factory could start a machine, but the room is meant for another target",
     Rule.SHARE_OTHER: "another target was chosen this time; this factory will choose again in a moment",
     Rule.CHOSEN: _chosen,
 }

@@ -13,6 +13,7 @@ from vacnet.agent.demand_source import DemandSource, JudgedEnd, Situation
 from vacnet.agent.events import QueueAnswered
 from vacnet.agent.long_running import exits
 from vacnet.agent.long_running.census import census_of_space, leaving_of
+from vacnet.agent.long_running.idle import Idle, StartUp
 from vacnet.agent.long_running.load import Keep, Need, Reading
 from vacnet.agent.long_running.plan import Limits, Plan, Wanted, plan
 from vacnet.agent.own_machine import OwnMachine
@@ -33,6 +34,8 @@ HURRY_PART = 0.2
 """While workers are being added, the queue is asked after this part of `work_seconds`."""
 ADOPTED = b"adopted"
 """The revision of a worker that was not started as a long-running one, so that it gets replaced."""
+SILENT_SECONDS = 60.0
+"""A minimum waits so long for a silent host before it exceeds a cap. A factory restarts in less."""
 
 
 class LongRunningDemand(DemandSource):
@@ -41,6 +44,10 @@ class LongRunningDemand(DemandSource):
     can_move: ClassVar[bool] = True
     need: Need = msgspec.field(default_factory=Need)
     keep: Keep = msgspec.field(default_factory=Keep)
+    idle: Idle = msgspec.field(default_factory=Idle)
+    _start_up: StartUp = msgspec.field(default_factory=StartUp)
+    _below_minimum_since: float = math.inf
+    """Since when live hosts have had too few workers, and silent ones have had some."""
     _answer: QueueAnswer | None = None
     """The last one that was read; None while no answer counts."""
     _was_unanswered: bool = False
@@ -76,7 +83,7 @@ class LongRunningDemand(DemandSource):
 
     @property
     def needs_every_answer(self) -> bool:
-        return self.keep.slots > 0  # each may be a step down
+        return self.keep.slots > 0 or self.idle.is_wary  # each may be a step down
 
     def prepare(self, machine: OwnMachine, status: TargetStatus) -> Target:
         count_as_worker(machine)
@@ -123,7 +130,12 @@ class LongRunningDemand(DemandSource):
         is_new = (slots > self._slots and not replacement.is_active) or self._answer is None
         if is_new and slots > self._spare_slots:  # whoever started them had a reason
             self.keep.note_use(slots, now)
+        if slots < min(self._slots, self.keep.slots):
+            self.idle.note_loss(now)
+        self._start_up.note_workers(self._slots, slots, self._answer.waiting if self._answer else 0, now)
         self._slots = slots
+        is_cut_off = status.machines_silent and _missing_on_live_hosts(status)
+        self._below_minimum_since = min(self._below_minimum_since, now) if is_cut_off else math.inf
         if not local.queue.has_answer(status, now):
             self._answer = None
             self._was_unanswered |= local.queue.since is not None and now >= local.queue.expires_at(status)
@@ -133,6 +145,14 @@ class LongRunningDemand(DemandSource):
     @property
     def _spare_slots(self) -> int:
         return self.local.target.spare_machines * self.local.target.slots_each
+
+    @property
+    def start_seconds(self) -> float:
+        return min(self._start_up.seconds, self.local.target.fizzle_seconds)
+
+    def next_change(self, now: float) -> float:
+        at = self._below_minimum_since + SILENT_SECONDS
+        return at if at > now else math.inf
 
     def _is_new(self, answer: QueueAnswer) -> bool:
         last = self._answer
@@ -149,6 +169,8 @@ class LongRunningDemand(DemandSource):
         reading, failed_tries = _reading_of(status), need.failed_tries
         need.read(target, reading)
         self.keep.read(target, reading, need.slots)
+        self.idle.read(target, reading, need.slots)
+        self._start_up.note_job(need.taken_at)
         since = -math.inf if reading.runs_no_job else now - 2 * target.fizzle_seconds
         if need.failed_tries > failed_tries and any(one.created_at > since for one in local.unfinished()):
             local.self_check.doubt(now)
@@ -157,40 +179,89 @@ class LongRunningDemand(DemandSource):
         if not need.is_settled:
             local.queue.hurry(max(GAP_SECONDS_MIN, HURRY_PART * target.work_seconds), now)
 
+    def _wanted(self, situation: Situation) -> Wanted | None:
+        """Return the slots that the jobs need. A wary target gets back a worker that has given way."""
+        if self._answer is None:
+            return None if self.local.target.has_count else Wanted(0, 0)
+        least = max(self.need.slots, int(self.idle.is_wary))
+        return Wanted(least, max(least, self.keep.slots, 0 if situation.is_in_reserve else self._spare_slots))
+
+    def _minimum(self, status: TargetStatus, replacement: Replacement) -> int:
+        """Return one more than the minimum while a worker moves, until the new one has started up."""
+        minimum = status.target.min_machines_running
+        is_moving = minimum > 1 and status.workers > max(minimum, status.proven_running)
+        return minimum + (self.takes_over or (is_moving and not replacement.is_active))
+
     def plan(self, status: TargetStatus, replacement: Replacement, situation: Situation) -> Plan:
-        if self._answer and not (status.jobs_unproven or self.need.slots or replacement.is_active):
+        target, wanted = self.local.target, self._wanted(situation)
+        minimum = 0 if situation.slots_to_move else self._minimum(status, replacement)
+        if wanted and not (status.jobs_unproven or wanted.least or minimum or replacement.is_active):
             return Plan()  # most of hundreds of queues are like this, at every answer
-        target = self.local.target
-        most = max(self.need.slots, self.keep.slots, 0 if situation.is_in_reserve else self._spare_slots)
-        if situation.slots_to_move:
-            most = min(most, status.jobs_unproven - situation.slots_to_move)
-        wanted = Wanted(self.need.slots, most) if self._answer else None
+        if wanted and situation.slots_to_move:
+            wanted = Wanted(wanted.least, min(wanted.most, status.jobs_unproven - situation.slots_to_move))
         limits = Limits(
-            target.slots_each, target.max_machines_running, target.max_processors_running, situation.can_start
+            target.slots_each,
+            target.max_machines_running,
+            target.max_processors_running,
+            situation.can_start,
+            minimum,
         )
         return plan(census_of_space(status, replacement), wanted, limits, replacement)
 
+    @property
+    def _kind(self) -> DemandKind:
+        if not self.local.target.has_count:
+            return DemandKind.FIXED
+        return DemandKind.LONG_RUNNING if self._answer else DemandKind.UNANSWERED
+
     def apply(self, status: TargetStatus, replacement: Replacement, now: float) -> TargetStatus:
         """Return the status with the missing workers."""
-        if self._answer is None and now < self.local.queue.expires_at(status):
+        has_minimum = status.target.min_machines_running > 0
+        if self._answer is None and now < self.local.queue.expires_at(status) and not has_minimum:
             return self.local.queue.without_answer(status, now)
-        slots, each = status.jobs_unproven, status.target.slots_each
         planned = self.plan(status, replacement, Situation())
         missing = planned.slots_missing
-        may_add_spares = not missing and not status.needs_probe
-        demand = Demand(
-            DemandKind.LONG_RUNNING if self._answer else DemandKind.UNANSWERED,
-            waiting=self._answer.waiting if self._answer else 0,
-            unserved=missing,
-            wanted=planned.start,
-            spare=max(0, slots - max(self.need.slots, self.keep.slots)) // each if self._answer else 0,
-            spare_wanted=max(0, self._spare_slots - slots) // each if self._answer and may_add_spares else 0,
-        )
+        demand = Demand(self._kind, unserved=missing, wanted=planned.start)
+        if self._answer:
+            demand = self._with_answer(demand, status, self._answer)
+        if has_minimum:
+            demand = self._with_minimum(demand, status, replacement, now)
         if status.needs_probe:  # workers crash on most hosts, so one goes first
             return replace(status, demand=demand, available=status.available if missing else 0)
-        if missing or slots or demand.waiting:
+        if missing or status.jobs_unproven or demand.waiting:
             return replace(status, demand=demand, state=WindowState.OPEN)
         return replace(status, demand=demand, state=WindowState.EMPTY, available=0)
+
+    def _with_answer(self, demand: Demand, status: TargetStatus, answer: QueueAnswer) -> Demand:
+        target, slots, each = status.target, status.jobs_unproven, status.target.slots_each
+        kept = max(self.need.slots, self.keep.slots, target.min_machines_running * each)
+        may_add_spares = not demand.unserved and not status.needs_probe
+        idle = self.idle.count(target, status.workers)
+        return replace(
+            demand,
+            waiting=answer.waiting,
+            spare=max(0, slots - kept) // each,
+            spare_wanted=max(0, self._spare_slots - slots) // each if may_add_spares else 0,
+            idle=idle,
+            surely_idle=idle if self.idle.is_sure else 0,
+        )
+
+    def _with_minimum(
+        self, demand: Demand, status: TargetStatus, replacement: Replacement, now: float
+    ) -> Demand:
+        """In a rollout, a replacement counts too: otherwise a worker of the minimum would have to vacate."""
+        beyond_caps = _missing_on_live_hosts(status) * (now >= self._below_minimum_since + SILENT_SECONDS)
+        wanted = max(demand.wanted, beyond_caps)
+        missing = status.target.min_machines_running + replacement.is_active - status.workers
+        return replace(
+            demand, wanted=wanted, for_minimum=max(0, min(wanted, missing)), beyond_caps=beyond_caps
+        )
+
+
+def _missing_on_live_hosts(status: TargetStatus) -> int:
+    """Return how many workers the minimum lacks, even with those that are leaving."""
+    live = status.machines_running + status.machines_starting - status.machines_silent
+    return max(0, status.target.min_machines_running - live)
 
 
 def count_as_worker(machine: OwnMachine) -> None:

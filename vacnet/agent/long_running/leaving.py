@@ -16,6 +16,7 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.events import AskToLeave
 from vacnet.agent.long_running.census import Group, census_of_host
+from vacnet.agent.long_running.minimum import own_minimum
 from vacnet.agent.long_running.own_part import choose, own_cut
 from vacnet.agent.long_running.plan import Plan, Why, over_cap
 from vacnet.agent.long_running.replacing import Replacing
@@ -70,10 +71,12 @@ class Leaving(msgspec.Struct):
         target.rollout.irreplaceable = plan.irreplaceable
         if not plan.retires_old:
             target.rollout.retirement_held_at = self.now
+        kept = set() if target.space.replacement.is_active else {one.uuid for one in own_minimum(target)}
+        old = (one for one in workers if self._is_old(one, retires=plan.retires_old and one.uuid not in kept))
         return (
             list(self._over_host_cap(workers))
-            or [self._ask(one, OLD) for one in workers if self._is_old(one, plan)]
-            or list(self._planned(workers, plan))
+            or [self._ask(one, OLD) for one in old]
+            or list(self._planned([one for one in workers if one.uuid not in kept], plan))
             or [
                 self._ask(one, OUTDATED)
                 for one in Replacing(target, self.capacity, self.now).vacate(plan.vacate)
@@ -130,7 +133,7 @@ class Leaving(msgspec.Struct):
                     target.rollout.at_start.note_replaced(machine)
                 yield self._ask(machine, OUTDATED if cut.group is Group.OUTDATED else NOT_NEEDED)
 
-    def _is_old(self, machine: OwnMachine, plan: Plan) -> bool:
+    def _is_old(self, machine: OwnMachine, *, retires: bool) -> bool:
         """Return whether a worker is near a deadline. The built-in one kills nothing, so it can wait."""
         chance = tickets.lot(machine.uuid) % LOTS / LOTS
 
@@ -140,9 +143,7 @@ class Leaving(msgspec.Struct):
         old_at = shortly_before(machine.deadline_at)
         if machine.definition.outlives_deadline:  # those that had to wait do not all go together either
             delay = chance * LAST_PART * machine.definition.max_wallclock_seconds
-            old_at = (
-                max(old_at, self.target.rollout.retirement_held_at + delay) if plan.retires_old else math.inf
-            )
+            old_at = max(old_at, self.target.rollout.retirement_held_at + delay) if retires else math.inf
         old_at = min(old_at, shortly_before(self.capacity.host.facts.deadline_at or math.inf))
         if self.now < old_at:
             self.due = min(self.due, old_at)

@@ -137,9 +137,8 @@ class OwnRollout(msgspec.Struct):
             return Group.OUTDATED
         return Group.ON_TRIAL if self.is_active and self._is_on_trial(machine, now) else Group.CURRENT
 
-    def replaceable_workers(self, local: LocalTarget, now: float) -> list[OwnMachine]:
-        workers = (one for one in local.unfinished() if one.is_serving)
-        return [one for one in workers if self.group_of(one, now) not in self.irreplaceable]
+    def is_replaceable(self, machine: OwnMachine, now: float) -> bool:
+        return self.group_of(machine, now) not in self.irreplaceable
 
     # --- room -------------------------------------------------------------------------------------------
 

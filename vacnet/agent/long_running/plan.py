@@ -5,8 +5,8 @@ host's part. A worker has one *slot* for each job that it runs at once. Workers 
 reasons that applies, and then the plan is made again:
 
 1. **The cap.** Those above it leave, whatever the jobs need.
-2. **The need.** Those that are surplus leave, unless they could not be replaced. Until a new version has
-   *lasted* two minutes, at most a quarter of the workers leave for it.
+2. **The need.** Those that are surplus leave, unless they could not be replaced, and never below the
+   *minimum*. Until a new version has *lasted* two minutes, at most a quarter of the workers leave for it.
 3. **Room.** During a rollout, new workers start on top of the need. When they have passed their trial,
    outdated ones are surplus. If there is no room on top, outdated ones *vacate* theirs first: a batch at a
    time, and never below the *floor*.
@@ -60,6 +60,8 @@ class Limits(msgspec.Struct, frozen=True):
     """`max_processors_running`; 0 for no cap."""
     can_start: bool = True
     """False while new workers fail, or cannot be created, on all hosts."""
+    minimum: int = 0
+    """`min_machines_running`."""
 
 
 class Why(enum.Enum):
@@ -100,10 +102,12 @@ def plan(census: Census, wanted: Wanted | None, limits: Limits, rollout: Replace
     # A worker that is leaving still counts towards the cap, because it still has its connections.
     below_cap = (limits.workers or math.inf) - census.workers - census.leaving
     irreplaceable = _irreplaceable(census, limits, rollout)
+    wanted = wanted and _with_minimum(wanted, census, limits.minimum)
     missing = _slots_missing(census, wanted, limits, rollout, irreplaceable)
+    missing = max(missing, (limits.minimum - census.workers) * limits.slots_each)
     leave, vacate, has_shrunk = over_cap(census, cap, rollout), NOBODY, False
     if wanted is not None and not leave:
-        leave = surplus(census, wanted.most, rollout, irreplaceable)
+        leave = surplus(census, wanted.most, rollout, irreplaceable, limits.minimum)
         may_yet_crash = (
             census.outdated and rollout.passed > 0 and not (rollout.has_lasted or rollout.is_stopped)
         )
@@ -121,6 +125,12 @@ def plan(census: Census, wanted: Wanted | None, limits: Limits, rollout: Replace
         retires_old=wanted is not None and limits.can_start and not rollout.is_active,
         has_shrunk=has_shrunk,
     )
+
+
+def _with_minimum(wanted: Wanted, census: Census, minimum: int) -> Wanted:
+    """Return the need with the slots of so many workers, if they are of the present average size."""
+    slots = math.ceil(minimum * census.slots / census.workers) if census.workers else 0
+    return Wanted(wanted.least, max(wanted.most, slots))
 
 
 def _slots_missing(
@@ -170,7 +180,11 @@ def _irreplaceable(census: Census, limits: Limits, rollout: Replacement) -> froz
 
 
 def surplus(
-    census: Census, slots_kept: int, rollout: Replacement, irreplaceable: frozenset[Group] = frozenset()
+    census: Census,
+    slots_kept: int,
+    rollout: Replacement,
+    irreplaceable: frozenset[Group] = frozenset(),
+    minimum: int = 0,
 ) -> tuple[Cut, ...]:
     """Return who leaves because the jobs need only `slots_kept`."""
     if rollout.is_stopped:
@@ -178,7 +192,8 @@ def surplus(
     else:
         order, slots = [Group.OUTDATED, Group.CURRENT], census.slots - census.on_trial.slots
     groups = (group for group in order if group not in irreplaceable)
-    return tuple(_cuts(census, groups, Size(census.workers, slots - slots_kept), Why.SURPLUS))
+    workers = (census.workers if rollout.is_stopped else census.proven) - minimum
+    return tuple(_cuts(census, groups, Size(workers, slots - slots_kept), Why.SURPLUS))
 
 
 def _first_quarter(cuts: Iterable[Cut], census: Census, rollout: Replacement) -> tuple[Cut, ...]:
@@ -186,7 +201,9 @@ def _first_quarter(cuts: Iterable[Cut], census: Census, rollout: Replacement) ->
     earlier = census.proven - rollout.passed
     allowed = earlier - _three_quarters(max(rollout.at_start, earlier))
     outdated = (cut for cut in cuts if cut.group is Group.OUTDATED and allowed > 0)
-    return tuple(Cut(cut.group, Size(allowed, cut.size.slots), cut.why) for cut in outdated)
+    return tuple(
+        Cut(cut.group, Size(min(allowed, cut.size.workers), cut.size.slots), cut.why) for cut in outdated
+    )
 
 
 def _cuts(census: Census, order: Iterable[Group], excess: Size, why: Why) -> Iterator[Cut]:

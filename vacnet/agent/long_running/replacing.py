@@ -79,8 +79,9 @@ class Replacing(msgspec.Struct):
 
     def vacate(self, allowed: Size) -> list[OwnMachine]:
         """Return this host's part of the machines that make room. The caller must ask them to leave."""
-        own = self.target.rollout
-        if self.now < own.waits_since + ROOM_SECONDS:
+        target, own = self.target, self.target.rollout
+        others_give_way = target.status.processors_awaited or target.awaited.processors
+        if self.now < own.waits_since + ROOM_SECONDS or (target.demand.for_minimum and others_give_way):
             return []
         for row in rows_ahead(self.target):
             if row.rollout.can_vacate:

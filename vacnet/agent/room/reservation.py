@@ -16,12 +16,15 @@ from msgspec.structs import replace
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.claims import RoomDemand
 from vacnet.agent.constraints import StartCheck
-from vacnet.agent.standing import standings
+from vacnet.agent.members import CountedMembers
+from vacnet.agent.room.standing import ROUNDING, Standings
 from vacnet.api.rules import LACKS_ROOM, Rule
 from vacnet.decide import placement
 from vacnet.decide.backoff import PROBES_PART, WindowState
+from vacnet.decide.resources import Resource
 from vacnet.decide.share_factors import rounds_down
 from vacnet.decide.shares import Quota
+from vacnet.decide.tickets import NO_CAP
 
 GAP_SECONDS_MAX = 4 * 3600.0
 """A target that has found no work for so long is no longer expected back soon."""
@@ -35,7 +38,7 @@ class KeepRoom(msgspec.Struct, frozen=True):
     space_processors: int
     space_capacity: float
     """Processors x weight of live factories."""
-    factories: int
+    members: CountedMembers
     rng: Random
     now: float
 
@@ -55,6 +58,7 @@ class KeepRoom(msgspec.Struct, frozen=True):
         """Return how many machines of a target the whole space may keep room for."""
         status, settings = target.space.status, self.capacity.host.settings
         startable = placement.startable(status, self.space_processors, settings.factory)
+        standings = Standings(self.capacity.targets, self.space_capacity, settings.weight, self.members.rules)
         quota = Quota(
             target=target.name,
             contenders=tuple(
@@ -65,14 +69,24 @@ class KeepRoom(msgspec.Struct, frozen=True):
             capacity=self.space_capacity,
             size=target.definition.min_processors * settings.weight,
             startable=startable or int(self._keeps_place(target)),
-            left=placement.allowed_by_limits(status),
+            left=min(placement.allowed_by_limits(status), self._allowed_by_others(target, standings)),
             rounds_down=rounds_down(target.share_factor, self.now - (status.proof_started_at or -math.inf)),
         )
         if not status.has_known_jobs:
             return quota
-        standing = standings(self.capacity.targets, self.space_capacity, settings.weight)[target.name]
+        standing = standings.of(Resource.PROCESSORS)[target.name]
         lack = -standing.surplus - status.processors_awaited * settings.weight
         return replace(quota, unused=max(0.0, round(lack - quota.deficit, 6)))
+
+    def _allowed_by_others(self, target: ScheduledTarget, standings: Standings) -> int:
+        """Return for how many machines its turn, and its share of memory, disk or GPUs, allow room."""
+        if self.now < target.starvation.rest_until:
+            return 0
+        resource = standings.scarcest(target, self.capacity.free(self.now, except_target=target.name))
+        if resource is Resource.PROCESSORS:
+            return NO_CAP
+        standing = standings.of(resource)[target.name]
+        return max(math.ceil(-standing.surplus / standing.size - ROUNDING), int(standing.has <= ROUNDING))
 
     def _keeps_place(self, target: ScheduledTarget) -> bool:
         """Return whether a target keeps the room for its probe through back-offs, if that is small enough."""
@@ -114,7 +128,7 @@ class KeepRoom(msgspec.Struct, frozen=True):
             able_here=able_here,
             idle_here=is_idle,
             others_first=others_first,
-            factories=self.factories,
+            factories=self.members.live + 1,
         )
 
 

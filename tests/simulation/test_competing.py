@@ -1,0 +1,207 @@
+"""No queue starves: shares apply to what runs out, idle workers give way, and busy ones take turns."""
+
+from statistics import mean
+
+import pytest
+
+from tests.simulation.competing_site import (
+    ONE_JOB_EACH,
+    PILOTS,
+    WORKERS,
+    CompetingSite,
+    backlog,
+    jobs,
+    memory,
+)
+from vacnet.agent import members, readiness
+
+pytestmark = pytest.mark.medium
+
+GPU = WORKERS + "gpus = 1\n"
+SELDOM_POLLED = WORKERS + "work_seconds = 60\n"
+UNCOUNTED = "counts_running = false"
+
+
+def with_share(options, share):
+    return options.replace("target_share = 1", f"target_share = {share}")
+
+
+def trickle(per_hour, seconds, boot=3):
+    return f"jobs_per_hour = {per_hour}\nwork_seconds = {seconds}\nboot_seconds = {boot}"
+
+
+# --- shares -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("first", ["large", "small"])
+def test_memory_is_halved_if_it_runs_out_first_and_then_nobody_is_asked_any_more(first):
+    at = {"large": 200, "small": 200, first: 0}
+    site = CompetingSite(
+        1, 32, large=(WORKERS + memory(8), backlog(at["large"])), small=(WORKERS, backlog(at["small"]))
+    ).until(400)
+    assert (site.workers("large"), site.workers("small")) == (4, 16)
+    assert site.until(700).requests(since=400) == []
+
+
+def test_a_target_that_lacks_processors_and_memory_gets_no_more_than_its_share_of_the_memory():
+    large, small = (WORKERS + memory(4), backlog(200)), (WORKERS + memory(1), backlog())
+    site = CompetingSite(1, 8, large=large, small=small).until(500)
+    assert site.watch("large", 200) == {2}
+    assert site.workers("small") == 6
+
+
+def test_processors_are_halved_if_they_run_out_first():
+    large, small = (WORKERS, backlog()), (WORKERS + memory(0.5), backlog(200))
+    site = CompetingSite(2, 4, large=large, small=small).until(400)
+    assert (site.workers("large"), site.workers("small")) == (4, 4)
+
+
+def test_gpus_are_divided_by_shares_whatever_the_processors_of_their_workers():
+    wide = (with_share(GPU, 3) + "min_processors = 4", backlog(200))
+    site = CompetingSite(1, 32, gpus=4, narrow=(GPU, backlog()), wide=wide).until(400)
+    assert (site.workers("narrow"), site.workers("wide")) == (1, 3)
+
+
+def test_disk_is_divided_by_shares():
+    hosts = "processors = 32\ndisk_gb_per_processor = 5"
+    large, small = (WORKERS + f"disk_gb_per_processor = {gb}\nmin_processors = 2" for gb in (20, 10))
+    site = CompetingSite(1, 1, more_hosts=hosts, large=(large, backlog()), small=(small, backlog(200)))
+    assert (site.until(400).workers("large"), site.workers("small")) == (2, 4)
+
+
+def test_machines_for_one_job_each_share_the_memory_too():
+    large, small = (ONE_JOB_EACH + memory(8), backlog(seconds=60)), (ONE_JOB_EACH, backlog(seconds=60))
+    site = CompetingSite(2, 16, large=large, small=small).until(300)
+    small_ones = [site.until(at).workers("small") for at in range(300, 1200, 10)]
+    assert mean(small_ones) == pytest.approx(16, abs=3)
+
+
+def test_under_older_rules_shares_count_only_processors(monkeypatch):
+    for module in (members, readiness):
+        monkeypatch.setattr(module, "RULE_VERSION", 5)
+    site = CompetingSite(2, 8, large=(WORKERS + memory(8), backlog()), small=(WORKERS, backlog(200)))
+    assert site.until(400).requests() == []
+
+
+# --- idle workers -------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("more", ["", UNCOUNTED], ids=["counted", "uncounted"])
+def test_a_backlog_gets_the_whole_site_soon_after_another_is_done(more):
+    first, second = jobs((0, 200), seconds=5, more=more), backlog(60, seconds=5)
+    site = CompetingSite(3, 4, first=(WORKERS, first), second=(WORKERS, second))
+    while site.jobs_started("first") < 200:
+        site.until(site.clock.now + 1)
+    assert site.until(site.clock.now + 25).workers("second") == 12
+
+
+def test_eight_quiet_queues_on_four_processors_wait_only_seconds():
+    site = CompetingSite(2, 2, **{f"q{number}": (WORKERS, trickle(120, 1)) for number in range(8)}).until(600)
+    assert max(max(site.waits(f"q{number}")) for number in range(8)) < 30
+
+
+def test_a_worker_that_is_still_starting_does_not_give_way():
+    slow = (GPU + "fizzle_seconds = 60", jobs((0, 1), (100, 2), seconds=1, boot=40))
+    site = CompetingSite(1, 8, gpus=2, slow=slow, other=(GPU, backlog(110)))
+    site.until(200)
+    lives = [span.ended - span.began for span in site.machines("slow") if span.ended]
+    assert len(lives) == 2
+    assert min(lives) > 40
+
+
+def test_a_busy_worker_that_seemed_idle_finishes_its_job_and_another_is_asked_within_seconds():
+    payload = jobs((0, 4), seconds=3000)
+    site = CompetingSite(1, 4, video=(WORKERS, payload), mail=(WORKERS, jobs((100, 1), seconds=1))).until(99)
+    workload, last = site.space.workloads["video"], list(site.nodes[0].workers.values())[-1]
+    workload._job_done(last)
+    assert site.until(140).waits("mail")[0] < 25
+    assert workload.running == 3
+
+
+def test_an_idle_worker_gives_way_although_another_host_awaits_the_end_of_a_long_job():
+    targets = {
+        "video": (WORKERS + "max_machines_per_factory = 2\nmin_processors = 1", jobs((0, 2), seconds=3000)),
+        "short": (WORKERS, jobs((30, 1), seconds=100)),
+        "mail": (WORKERS, jobs((60, 1), seconds=1)),
+    }
+    site = CompetingSite(1, 2, more_hosts="processors = 1", **targets).until(220)
+    done_at = site.machines("short")[0].ended
+    assert site.space.workloads["mail"].queue.taken_at[0] < min(done_at + 5, 195)
+
+
+def test_a_trickle_that_had_to_wait_keeps_its_idle_worker_beside_a_backlog():
+    large, small = (WORKERS + memory(8), backlog(seconds=60)), (WORKERS, trickle(240, 10))
+    site = CompetingSite(2, 8, large=large, small=small).until(1500)
+    assert mean(site.waits("small")[-60:]) < 5
+    assert site.workers("large") == 3
+
+
+def test_two_trickles_do_not_push_each_other_out_beside_a_backlog():
+    trickles = {name: (WORKERS, trickle(240, 1)) for name in ("mail", "hooks")}
+    site = CompetingSite(1, 8, video=(WORKERS, backlog(seconds=30)), **trickles).until(600)
+    assert len(site.until(1200).machines("mail", since=600)) <= 1
+
+
+def test_a_busy_queue_that_hides_its_running_jobs_keeps_its_share_of_workers():
+    steady = trickle(7200, 2) + "\n" + UNCOUNTED
+    site = CompetingSite(2, 8, steady=(WORKERS, steady), video=(WORKERS, backlog(200, seconds=1200)))
+    assert min(site.until(200).watch("steady", 100)) >= 4
+
+
+# --- turns --------------------------------------------------------------------------------------------------
+
+
+def test_two_backlogs_take_turns_on_one_gpu_by_their_shares():
+    targets = {"speech": (GPU, backlog()), "images": (with_share(GPU, 3), backlog())}
+    site = CompetingSite(1, 8, gpus=1, **targets).until(2 * 1210)
+    assert site.jobs_started("images") / site.jobs_started("speech") == pytest.approx(3, rel=0.15)
+    assert site.longest_gap("speech") < 960
+
+
+@pytest.mark.parametrize(("hosts", "queues"), [(1, 4), (3, 7), (4, 5)])
+def test_each_of_many_backlogs_is_served_within_a_quarter_of_an_hour(hosts, queues):
+    names = [f"q{number}" for number in range(queues)]
+    site = CompetingSite(hosts, 1, **dict.fromkeys(names, (SELDOM_POLLED, backlog(seconds=20)))).until(3000)
+    assert max(map(site.longest_gap, names)) < 1020
+    assert len(site.requests()) <= 4 * queues
+
+
+def test_turns_get_longer_so_that_slow_starts_cost_a_tenth_of_the_time():
+    slow = (GPU + "fizzle_seconds = 300", backlog(boot=200))
+    site = CompetingSite(1, 8, gpus=1, one=slow, other=slow).until(9000)
+    assert site.jobs_started("other") > 200
+    assert site.jobs_started("one") + site.jobs_started("other") > 0.87 * 900
+
+
+def test_the_longest_wait_ends_first_although_jobs_take_minutes():
+    names = ["one", "two", "three"]
+    site = CompetingSite(1, 8, gpus=1, **dict.fromkeys(names, (GPU, backlog(seconds=240)))).until(7000)
+    spans = sorted((span for name in names for span in site.machines(name)), key=lambda span: span.began)
+    order = [span.target for span in spans]
+    assert len(order) > 8
+    assert order[3:] == order[:-3]
+
+
+def test_a_worker_for_a_whole_host_takes_turns_with_small_ones():
+    whole = (WORKERS + "min_processors = 4", backlog(100))
+    site = CompetingSite(1, 4, small=(WORKERS, backlog()), whole=whole).until(3700)
+    assert max(site.longest_gap("small"), site.longest_gap("whole")) < 1000
+    assert site.jobs_started("small") > 3 * site.jobs_started("whole")
+
+
+def test_a_large_worker_gets_its_turn_although_those_in_its_way_are_within_their_shares():
+    small = (WORKERS + "max_machines_per_factory = 1", backlog())
+    site = CompetingSite(2, 4, small=small, whole=(WORKERS + "min_processors = 4", backlog(100)))
+    assert site.until(1300).jobs_started("whole") > 0
+
+
+def test_machines_for_one_job_each_keep_the_gpu_for_their_turn():
+    site = CompetingSite(1, 8, gpus=1, stays=(GPU, backlog()), ends=(ONE_JOB_EACH + "gpus = 1", backlog(50)))
+    assert site.until(1900).jobs_started("ends") > 50
+    assert site.until(2200).longest_gap("stays") < 1000
+
+
+def test_pilots_get_a_probe_and_then_their_share_beside_an_endless_backlog():
+    pilots = (PILOTS, "empty_hours = [[0, 0.1]]\nwork_seconds = 3000")
+    site = CompetingSite(2, 4, workers=(WORKERS, backlog()), pilots=pilots)
+    assert site.until(2400).workers("pilots") == 4

@@ -1,0 +1,162 @@
+"""`min_machines_running`: so many workers always run, on different hosts, and never give way."""
+
+import pytest
+
+from tests.simulation.competing_site import NO_JOBS, WORKERS, CompetingSite, backlog, jobs
+from tests.simulation.deployed_site import BROKEN, BUSY, NEW, OLD, STAYS, Site
+from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, Stopping
+
+pytestmark = pytest.mark.medium
+
+NO_QUEUE = "target_share = 1\nidle_seconds = 120\n"
+SINGLE = NO_QUEUE + "min_machines_running = 1\nmax_machines_running = 1"
+
+
+def minimum(count, options=WORKERS):
+    return f"{options}min_machines_running = {count}\n", NO_JOBS
+
+
+def host_of(site, target):
+    return [node for node in site.nodes if node.agent][site.by_host(target).index(1)]
+
+
+@pytest.mark.parametrize("options", [WORKERS, NO_QUEUE], ids=["empty-queue", "no-queue"])
+@pytest.mark.parametrize(("count", "expected"), [(1, [0, 0, 1]), (3, [1, 1, 1]), (9, [3, 3, 3])])
+def test_exactly_the_minimum_starts_and_is_spread_over_the_hosts(options, count, expected):
+    site = CompetingSite(3, 16, app=minimum(count, options)).until(400)
+    assert sorted(site.by_host("app")) == expected
+    assert len(site.machines("app")) == count
+
+
+def test_the_minimum_never_gives_way_and_other_targets_share_the_rest():
+    rivals = {name: (WORKERS, backlog(at)) for name, at in {"video": 60, "images": 200}.items()}
+    site = CompetingSite(2, 4, mail=minimum(6), **rivals).until(30)
+    assert site.watch("mail", 1500) == {6}
+    assert (site.workers("video"), site.workers("images")) == (1, 1)
+    assert site.requests(since=300) == []
+
+
+def test_workers_above_the_minimum_give_way_and_those_that_stay_are_on_different_hosts():
+    mail = (WORKERS + "min_machines_running = 2", jobs((0, 200), seconds=2))
+    site = CompetingSite(3, 4, mail=mail, video=(WORKERS, backlog(100))).until(10)
+    assert min(site.watch("mail", 300)) == 2
+    assert sorted(site.by_host("mail")) == [0, 1, 1]
+
+
+def test_after_a_burst_the_workers_that_stay_are_on_different_hosts():
+    site = CompetingSite(3, 4, mail=(WORKERS + "min_machines_running = 3", jobs((40, 200), seconds=2)))
+    assert site.until(60).workers("mail") > 6
+    assert site.until(400).by_host("mail") == [1, 1, 1]
+    assert len(site.machines("mail")) <= 12
+
+
+def test_a_missing_minimum_comes_before_a_much_larger_share():
+    video = (WORKERS.replace("share = 1", "share = 1000"), backlog())
+    site = CompetingSite(2, 4, mail=minimum(4), video=video).until(100)
+    site.nodes[0].crash()
+    assert site.until(200).by_host("mail") == [4]
+
+
+def test_a_missing_minimum_takes_the_last_worker_of_another_target_without_waiting_for_its_turn():
+    site = CompetingSite(2, 1, mail=minimum(1), video=(WORKERS, backlog(30))).until(100)
+    host_of(site, "mail").crash()
+    assert site.until(160).workers("mail") == 1
+
+
+def test_a_missing_minimum_gets_the_room_that_is_kept_for_a_large_worker():
+    pilots = (WORKERS + "max_machines_per_factory = 1", jobs((0, 2), seconds=9000))
+    large = (WORKERS + "min_processors = 4", backlog(60))
+    site = CompetingSite(2, 4, mail=minimum(2), pilots=pilots, large=large).until(100)
+    site.nodes[0].crash()
+    assert site.until(200).by_host("mail") == [2]
+
+
+def test_a_worker_moves_to_a_host_that_returns_and_the_minimum_is_met_meanwhile():
+    site = CompetingSite(2, 4, app=minimum(2, NO_QUEUE)).until(60)
+    site.nodes[0].tell(HostChanged(HostFacts(draining="repair")))
+    assert site.until(120).by_host("app") == [0, 2]
+    site.nodes[0].tell(HostChanged(HostFacts()))
+    assert site.until(140).by_host("app") == [1, 2]
+    assert site.watch("app", 200) == {2, 3}
+    assert site.by_host("app") == [1, 1]
+
+
+def test_a_hold_stops_the_minimum():
+    site = CompetingSite(2, 4, app=minimum(2)).until(60)
+    site.nodes[0].tell(HoldOrdered("app", held=True, reason="migration"))
+    assert site.until(70).watch("app", 100) == {0}
+
+
+def test_the_minimum_runs_while_its_queue_does_not_answer():
+    site = CompetingSite(2, 4, app=minimum(3))
+    site.space.workloads["app"].counted = lambda: None
+    assert site.until(12).watch("app", 100) == {3}
+
+
+def test_the_minimum_is_not_replaced_for_the_built_in_age():
+    site = CompetingSite(1, 4, app=minimum(1, NO_QUEUE)).until(86_000)
+    assert len(site.machines("app")) == 1
+
+
+def test_a_single_worker_starts_elsewhere_when_its_host_is_lost():
+    site = CompetingSite(3, 4, app=(SINGLE, NO_JOBS)).until(60)
+    host_of(site, "app").crash()
+    assert site.until(200).watch("app", 100) == {1}
+
+
+def test_a_single_worker_is_not_doubled_while_its_factory_restarts():
+    site = CompetingSite(3, 4, app=(SINGLE, NO_JOBS)).until(60)
+    node = host_of(site, "app")
+    node.tell(Stopping())
+    node.crash()
+    site.until(100)
+    node.boot()
+    assert len(site.until(300).machines("app")) == 1
+
+
+def test_each_half_of_a_split_network_runs_a_single_worker_and_one_leaves_afterwards():
+    apart = "processors = 4\ncut_off_hours = [[0.02, 0.1]]"
+    site = CompetingSite(1, 4, more_hosts=apart, app=(SINGLE, NO_JOBS))
+    assert site.until(300).by_host("app") == [1, 1]
+    assert site.until(450).watch("app", 100) == {1}
+
+
+# --- rollouts -----------------------------------------------------------------------------------------------
+
+
+def test_a_single_worker_ends_before_its_replacement_starts(monkeypatch):
+    site = Site(monkeypatch, 2, 4, SINGLE, "work_seconds = 40")
+    site.deploy(NEW)
+    assert site.watch(200) == [NEW]
+    old, new = site.run.machines("app")
+    assert old.ended <= new.began
+
+
+@pytest.mark.parametrize("revision", [NEW, BROKEN])
+def test_a_rollout_on_a_full_site_keeps_the_minimum_because_others_give_way(monkeypatch, revision):
+    video = (STAYS, "jobs = [[0.01, 100000]]\nwork_seconds = 60")
+    site = Site(monkeypatch, 2, 4, *minimum(1, NO_QUEUE), video=video)
+    site.deploy(revision)
+    assert site.watch(400)[0] == (NEW if revision == NEW else OLD)
+    assert site.fewest == 1
+
+
+def test_a_minimum_that_fills_the_site_is_replaced_a_few_workers_at_a_time(monkeypatch):
+    site = Site(monkeypatch, 3, 4, NO_QUEUE + "min_machines_running = 12", BUSY)
+    site.deploy(NEW)
+    assert site.watch(600) == [NEW] * 12
+    assert site.fewest >= 9
+
+
+def test_a_minimum_of_workers_with_many_slots_is_replaced_by_as_many_with_one(monkeypatch):
+    site = Site(monkeypatch, 2, 4, *minimum(3, STAYS + "jobs_per_processor = 4\n"))
+    site.deploy(NEW, jobs_per_processor=1)
+    assert site.watch(600) == [NEW] * 3
+    assert site.fewest == 3
+
+
+def test_a_lowered_minimum_is_reached(monkeypatch):
+    site = Site(monkeypatch, 3, 4, *minimum(9, NO_QUEUE))
+    site.deploy(OLD, min_machines_running=2)
+    assert site.watch(30) == [OLD] * 2
+    assert site.fewest == 2

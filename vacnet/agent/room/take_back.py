@@ -1,0 +1,206 @@
+"""Takes room back for a target that is due more, from machines that would otherwise stay.
+
+    due more for a while -> let other hosts go first -> await the room -> ask machines to leave
+        -> start the target's machines as the room comes free
+
+Long-running workers are asked by their signal, and other machines by an earlier `shutdowntime`, but only
+if their target has `yield_seconds`. Nothing is killed. Between awaiting and asking, a factory listens for
+others that await room for the same machines. `givers` says for whom room is made, and who leaves.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from functools import cached_property
+from random import Random
+
+import msgspec
+
+from vacnet.agent import spares
+from vacnet.agent.capacity import Capacity, ScheduledTarget
+from vacnet.agent.constraints import StartCheck
+from vacnet.agent.events import AskToLeave, StopMachine
+from vacnet.agent.room.givers import GUESS_SECONDS, Givers, Leavers
+from vacnet.agent.room.standing import Standings
+from vacnet.api.rules import LACKS_ROOM
+from vacnet.decide import placement, tickets
+from vacnet.decide.backoff import WindowState
+from vacnet.decide.rule_version import Rules
+from vacnet.gossip.rows import TICKETS
+from vacnet.outcomes import SPARE_NOT_NEEDED
+
+RETRY_SECONDS = 5.0
+"""Targets without a machine all try again at multiples of this, so that the longest wait ends first."""
+
+Request = AskToLeave | StopMachine
+
+
+class TakeBack(msgspec.Struct, dict=True):
+    """One look at all targets of a host."""
+
+    capacity: Capacity
+    standings: Standings
+    space_processors: int
+    factories: int
+    rng: Random
+    now: float
+    rules: Rules
+    due: float = math.inf
+    """When the next look is needed."""
+    _busy_until: float = -math.inf
+    """Until when the others wait for an urgent target that is about to ask for room."""
+
+    def in_order(self) -> list[ScheduledTarget]:
+        """Return the targets: first those below their minimum, then those longest without a machine."""
+        targets = self.capacity.targets.values()
+        return sorted(targets, key=lambda one: (not one.demand.for_minimum, one.starvation.since))
+
+    def review(self, target: ScheduledTarget) -> Iterator[Request]:
+        """Move the room that this host awaits for a target one step on."""
+        room = target.awaited
+        if target.space.is_dormant:
+            room.reset()
+            return
+        check = StartCheck(target, self.capacity, self.now)
+        givers = Givers(check, self.standings, self._with_unused, self.rules)
+        if target.starvation.is_starved:
+            givers.set_times()
+        short = max(givers.machines_due, self._for_unused(target, givers))
+        if short <= 0 or check.first_unmet() not in {None, *LACKS_ROOM}:
+            room.reset()
+            return
+        room.follow_others((one for one in target.space.others() if one.live), self.now)
+        if room.asked_at is not None:
+            yield from self._await_room(target, givers, short)
+        elif (patience := self._patience_seconds(target, givers)) < room.patience_seconds:
+            room.patience_seconds = patience
+            room.due = max(min(room.due, self.now + patience), room.rest_until)
+        elif self.now >= room.due or (givers.idle and not (patience or room.has_turn)):
+            yield from self._make_room(target, givers, short)
+        if givers.is_urgent and room.has_turn and room.asked_at is None:
+            self._busy_until = max(self._busy_until, room.due)
+        self.due = min(self.due, room.due)
+
+    def _make_room(self, target: ScheduledTarget, givers: Givers, short: int) -> Iterator[Request]:
+        room, now = target.awaited, self.now
+        if now < self._busy_until and not room.has_turn:
+            room.due = self._busy_until
+            return
+        is_resting = now < room.rest_until and not givers.is_urgent
+        leavers = self._choose(target, givers, short, only_idle=is_resting)
+        processors = leavers.room_for * target.definition.min_processors
+        if not processors:
+            at = (now // RETRY_SECONDS + 1) * RETRY_SECONDS
+            room.try_again(at if givers.is_urgent else now + placement.SPREAD_SECONDS_MAX)
+        elif room.processors:
+            room.processors = processors
+            yield from self._ask(target, leavers)
+        elif room.has_turn:
+            room.processors, room.due = processors, now + target.definition.claim_wait_seconds
+            self.capacity.admit(target)
+        else:
+            room.has_turn, room.due = True, now + self._wait_seconds(target, givers, leavers)
+
+    def _await_room(self, target: ScheduledTarget, givers: Givers, short: int) -> Iterator[Request]:
+        """Keep the room. Ask more machines if they are idle, or if the first were not and it is urgent."""
+        room, now, has_room = target.awaited, self.now, givers.check.fits
+        is_overdue = givers.is_urgent and now >= room.until
+        if not has_room and (is_overdue or room.is_guess or givers.idle):
+            if now >= room.last_asked_at + GUESS_SECONDS or is_overdue:
+                leavers = self._choose(target, givers, short, only_idle=not (is_overdue or room.is_guess))
+                if leavers.to_ask or (is_overdue and givers.is_room_coming):
+                    yield from self._ask(target, leavers)
+            self.due = min(self.due, max(room.last_asked_at, now - GUESS_SECONDS / 2) + GUESS_SECONDS)
+        most = short * target.definition.min_processors
+        room.wait_for_starts(most, now, has_room=has_room, asks_again=self.rules.knows_demand)
+
+    def _wait_seconds(self, target: ScheduledTarget, givers: Givers, leavers: Leavers) -> float:
+        """Return how long other hosts may go first. One that needs to ask no working machine waits least."""
+        asks_nobody = self.rules.knows_demand and not leavers.working
+        pairs = (*leavers.to_ask, *leavers.leaving)
+        soonest = 0 if asks_nobody else min(other.definition.yield_seconds for other, _ in pairs)
+        wait = placement.reservation_wait_seconds(soonest, self.factories, self.rng)
+        if not asks_nobody and any(
+            one.demand.spare or givers.idle_in_space(one) for one in self._with_unused
+        ):
+            wait += placement.SPREAD_SECONDS_MAX
+        return wait * placement.haste(target.space.status)
+
+    @cached_property
+    def _with_unused(self) -> list[ScheduledTarget]:
+        return [one for one in self.capacity.targets.values() if one.demand.spare or one.demand.idle]
+
+    @cached_property
+    def _with_spares(self) -> list[ScheduledTarget]:
+        return [one for one in self.capacity.targets.values() if one.has_spares]
+
+    def _for_unused(self, target: ScheduledTarget, givers: Givers) -> int:
+        """Return for how many machines of a target spare and idle machines give way."""
+        room = target.awaited
+        has_spares = (room.processors or givers.spare) and any(one is not target for one in self._with_spares)
+        gives_way = has_spares or givers.idle or room.is_guess
+        return spares.startable(target, self.space_processors) if gives_way else 0
+
+    def _patience_seconds(self, target: ScheduledTarget, givers: Givers) -> float:
+        """Return how long a target goes without room. It doubles while workers leave for it in vain."""
+        status = target.space.status
+        if not self.rules.knows_demand:
+            return placement.PATIENCE_SECONDS
+        failures = status.window.streak if status.state is WindowState.PROBING else status.uncontradicted
+        if failures > 1 and not givers.machines_due:  # only machines without a job would give way
+            return placement.PATIENCE_SECONDS
+        if failures > 1:
+            return min(
+                placement.PATIENCE_SECONDS_MAX, placement.PATIENCE_SECONDS * 2.0 ** min(failures - 1, 30)
+            )
+        return 0.0 if status.has_known_jobs else placement.PATIENCE_SECONDS
+
+    def _choose(self, target: ScheduledTarget, givers: Givers, short: int, *, only_idle: bool) -> Leavers:
+        """Choose who leaves. Hosts that have long waited for a job to end do not keep this one from it."""
+        patience = placement.MARGIN_SECONDS if givers.is_urgent else math.inf
+        needed = 0 if only_idle else self._needed(target, short, patience)
+        for_idle = self._needed(target, short, GUESS_SECONDS) if givers.idle else 0
+        return givers.choose(needed, for_idle)
+
+    def _needed(self, target: ScheduledTarget, short: int, patience_seconds: float) -> int:
+        """Return for how many machines there is no room anywhere, and no other host goes first to make it."""
+        status, factory, room = target.space.status, self.capacity.host.settings.factory, target.awaited
+        awaiting = room.others_since(self.now - patience_seconds - target.definition.claim_wait_seconds)
+        if room.processors:  # those that await room for as long as we do go by priority
+            own = tickets.priority(target.name, status.window, factory, TICKETS)
+            awaiting = {
+                other: processors
+                for other, processors in awaiting.items()
+                if other in room.behind or tickets.priority(target.name, status.window, other, TICKETS) < own
+            }
+        else:
+            room.behind = frozenset(room.others_since(-math.inf))
+        wanted = min(short, placement.startable(status, self.space_processors, factory))
+        free = sum(report.row.can_start for report in target.space.others() if report.live)
+        needed = wanted - sum(awaiting.values()) // target.definition.min_processors - free
+        announced = room.processors // target.definition.min_processors
+        return min(needed, announced) if announced and self.rules.knows_demand else needed
+
+    def _ask(self, target: ScheduledTarget, leavers: Leavers) -> Iterator[Request]:
+        last = self.now
+        for pair in (*leavers.to_ask, *leavers.leaving):
+            other, machine = pair
+            seconds = 0 if pair in leavers.idle else other.definition.yield_seconds
+            deadline_at = max(self.now, machine.deadline_at)  # a worker may outlive its built-in age
+            leave_by = min(deadline_at, self.now + seconds)
+            last = max(last, leave_by)
+            if machine.is_leaving:
+                continue
+            if machine.is_idle:
+                yield spares.stop(other, machine, SPARE_NOT_NEEDED, self.now)
+                last = max(last, machine.leave_by or last)
+                continue
+            by_signal = machine.is_serving
+            other.local.ask_to_leave(machine, leave_by)
+            other.space.mark_changed()
+            self.standings.note_asked(other, machine)
+            yield AskToLeave(machine.uuid, leave_by, target.name, by_signal=by_signal)
+        if leavers.slice_seconds:
+            target.starvation.next_slice_seconds = leavers.slice_seconds
+        target.awaited.note_asked(self.now, last + placement.MARGIN_SECONDS, is_guess=bool(leavers.idle))
