@@ -66,6 +66,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """The % of their time that the slots of long-running workers had no job; None without such workers."""
     longest: float | None = None
     """The longest wait of a job for such workers, in seconds."""
+    starved: float | None = None
+    """The most minutes in which jobs waited for such workers and none started; None without rivals."""
 
 
 class Needs(msgspec.Struct, frozen=True):
@@ -196,6 +198,7 @@ class Judge:
             vain=yardstick.in_vain(self.site, self.log, self.workloads),
             jobless=self.long_running.jobless(),
             longest=self.long_running.longest_wait(),
+            starved=self.long_running.starved_seconds / 60 if self.long_running.has_rivals else None,
         )
 
     def look(self):
@@ -298,8 +301,17 @@ class LongRunningWorkers:
         }
         self.slots = self.jobs = 0
         """Sums over all looks."""
+        self.has_rivals = bool(self.workloads) and len(judge.targets) > 1
+        self.starved_seconds = 0.0
+        self._empty_at = dict.fromkeys(self.workloads, 0.0)
 
     def look(self):
+        now = self.judge.clock.now
+        for name, workload in self.workloads.items():
+            if not workload.queue.waiting(now):
+                self._empty_at[name] = now
+            since = max([self._empty_at[name], *workload.queue.taken_at[-1:]])
+            self.starved_seconds = max(self.starved_seconds, now - since)
         for _, name, processors in self.judge.running.values():
             if name in self.workloads:
                 self.slots += self.workloads[name].payload.slots(processors)

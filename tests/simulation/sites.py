@@ -68,12 +68,15 @@ def _tables():
 
 
 def judged_site(name, table, general):
-    """Return a site of a table; its own goals replace the general ones, or add to them."""
+    """Return a site of a table; its own goals replace the general ones, or add to them.
+
+    Sites where queues compete have only their own: the general ones know only shares of processors.
+    """
     own = msgspec.convert(table.pop("goals", {}), dict[str, Goal])
     figures = Verdict.__struct_fields__
     if wrong := [figure for figure, goal in own.items() if figure not in figures or not goal.because]:
         raise ValueError(f"{name}: unknown goal, or one without a reason: {', '.join(wrong)}")
-    return JudgedSite(name, tomlkit.dumps(table), general | own)
+    return JudgedSite(name, tomlkit.dumps(table), own if "starved" in own else general | own)
 
 
 # --- sites drawn at random ---------------------------------------------------------------------------------
@@ -96,7 +99,12 @@ LARGE = "room for large machines comes free bit by bit, and each is a large part
 def drawn(seed):
     """Return sites drawn from a seed by name."""
     general = general_goals()
-    kinds = {"drawn": _draw_site, "drawn-queues": _draw_site_with_queues, "drawn-weeks": _draw_weeks}
+    kinds = {
+        "drawn": _draw_site,
+        "drawn-queues": _draw_site_with_queues,
+        "drawn-weeks": _draw_weeks,
+        "drawn-rivals": _draw_rivals,
+    }
     names = {f"{kind}-{number}": draw for kind, draw in kinds.items() for number in range(1, DRAWN + 1)}
     return {name: judged_site(name, draw(Random(f"{seed} {name}")), general) for name, draw in names.items()}
 
@@ -240,3 +248,28 @@ def _draw_weeks(rng):
     if any(target["min_processors"] > 1 for target in targets.values()):
         table["goals"] = {name: {"most": most, "because": LARGE} for name, most in WIDER.items()}
     return table
+
+
+STARVED_MINUTES = 19
+STARVED = "a quarter of an hour, two running jobs of up to 90 s, polls and a start"
+
+
+def _draw_rivals(rng):
+    """Draw a small site with more work than room, whose targets differ in memory, GPUs, size and kind."""
+    host = {"count": rng.randint(1, 3), "processors": rng.choice((2, 4, 8)), "gpus": rng.choice((0, 1, 2))}
+    targets, payloads = {}, {}
+    for number in range(1, rng.randint(2, 6) + 1):
+        name, size = f"target{number}", min(host["processors"], rng.choice((1, 1, 1, 2, 4)))
+        memory = min(rng.choice((1, 2, 2, 8)), 2 * host["processors"] // size)
+        targets[name] = {"target_share": _between(rng, 1, 10), "min_processors": size, "work_seconds": 15}
+        targets[name] |= {"memory_per_processor": f"{memory} GiB", "work_command": "/bin/count"}
+        targets[name]["gpus"] = int(host["gpus"] > 0 and rng.random() < 0.5)
+        payloads[name] = {"work_seconds": _between(rng, 5, 60), "boot_seconds": _between(rng, 1, 12)}
+        payloads[name] |= rng.choice(({"jobs": [[rng.uniform(0, 0.2), 100_000]]}, {"jobs_per_hour": 60}))
+        if number > 1 and rng.random() < 0.25:
+            targets[name]["proof"] = "job_started"
+            payloads[name] |= {"job_started_seconds": 1, "empty_seconds": 1}
+        else:
+            targets[name]["idle_seconds"], payloads[name]["counts_running"] = 120, rng.random() < 0.5
+    goals = {"starved": {"most": STARVED_MINUTES, "because": STARVED}}
+    return {"hours": 1, "factories": {"host": host}, "targets": targets, "payloads": payloads, "goals": goals}

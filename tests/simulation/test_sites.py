@@ -61,6 +61,13 @@ def test_long_running_workers_follow_their_load(name):
         assert mean(getattr(verdict, figure) or 0 for verdict in verdicts) <= goal.most, figure
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("name", [name for name, site in SITES.items() if "starved" in site.goals])
+def test_no_queue_starves_beside_others(name):
+    verdict = Judge(SITES[name].site()).run()
+    assert SITES[name].missed(verdict) == [], msgspec.json.encode(verdict)
+
+
 def test_every_site_can_be_simulated():
     for site in (*SITES.values(), *(site for seed in range(20) for site in drawn(seed).values())):
         assert site.site().processors
@@ -120,6 +127,13 @@ def test_the_free_slots_of_a_long_running_worker_are_jobless():
     verdict = _verdict(hours=0.05, targets={"job": job}, payloads={"job": payload})
     assert verdict.jobless == pytest.approx(75, abs=2)
     assert verdict.longest == pytest.approx(verdict.wait, abs=0.1)
+
+
+def test_a_queue_starves_for_as_long_as_its_jobs_wait_and_none_starts():
+    job = {"target_share": 1, "work_command": "/bin/count", "idle_seconds": 120}
+    targets = {"job": job, "never": job | {"min_processors": 9}}
+    payloads = {"job": {"jobs": [[0, 1]]}, "never": {"jobs": [[0.05, 1]]}}
+    assert _verdict(hours=0.1, targets=targets, payloads=payloads).starved == pytest.approx(3, abs=0.1)
 
 
 @pytest.mark.parametrize(

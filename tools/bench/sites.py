@@ -27,11 +27,11 @@ from tools.bench.figure import Figure
 CHECKOUT = Path(__file__).resolve().parents[2]
 """Not imported from `tools.space`, which needs modules that older commits lack."""
 Verdicts = Mapping[str, Verdict]
-NEWER_OPTIONS = ("share_half_life_days", "idle_seconds")
+NEWER_OPTIONS = ("share_half_life_days", "idle_seconds", "min_machines_running")
 """A commit that lacks one of these is not judged on the sites that set it."""
 COLUMNS = (
     *("idle", "kept", "full", "shares", "apart", "probes", "wasted"),
-    *("unused", "wait", "central", "longest", "jobless", "vain", "useless", "machines"),
+    *("unused", "wait", "central", "longest", "starved", "jobless", "vain", "useless", "machines"),
 )
 """Figures of a verdict."""
 WIDTH = 9

@@ -25,7 +25,7 @@ HOUR, DAY = 3600, 86400
 DATAGRAM_HOSTS_MAX = 4
 JOBS_MAX = 150
 """For each target."""
-DEPLOYS_PART = 0.5
+DEPLOYS_PART, RIVALS_PART = 0.5, 0.4
 EXTRAS_PART = 0.2
 """So many storms have shared GPUs, so many epilogs, and so many hosts in reserve."""
 STOP_ALL_WORK = {
@@ -82,6 +82,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     faults: tuple[Fault, ...]
     has_datagrams: bool
     """If not, factories read each other's rows directly, which makes days affordable."""
+    has_rivals: bool = False
+    """Whether all queues get a backlog at the end."""
 
 
 def draw(seed, pace=None):
@@ -110,11 +112,13 @@ def draw(seed, pace=None):
     if pace is MINUTES:
         for target in targets.values():
             target.options.update(_program(extras, target.options))
+    rivals = _rivals(extras, hosts, seconds) if pace is MINUTES else {}
     return Plan(
         seed=seed,
         seconds=seconds,
         hosts=hosts,
-        targets=targets,
+        targets=targets | rivals,
+        has_rivals=bool(rivals),
         faults=tuple(sorted(faults, key=lambda fault: fault.at)),
         has_datagrams=pace is not DAYS and len(hosts) <= DATAGRAM_HOSTS_MAX and rng.random() < 1 / 3,
     )
@@ -180,6 +184,38 @@ def _deploy_under_load(rng, targets, name, seconds):
     at = rng.uniform(0.2, 0.5) * seconds
     edit = Fault(Kind.EDIT, at, seconds, target.hosts, name, target.options | rng.choice(changes))
     return [edit, replace(edit, kind=Kind.BROKEN_VERSION, detail=1)][: rng.choice((1, 1, 2))]
+
+
+def _rivals(rng, hosts, seconds):
+    names = "xyz"[: rng.randint(2, 3)] if rng.random() < RIVALS_PART else ""
+    return {name: _rival(rng, hosts, seconds) for name in names}
+
+
+def _rival(rng, hosts, seconds):
+    """Draw a target whose workers differ from others in memory, GPUs, size or kind."""
+    boot, life = between(rng, 1, 40), between(rng, 2, 300)
+    options = {"target_share": between(rng, 1, 10), "min_processors": rng.choice((1, 1, 2, 4))}
+    options |= {
+        "memory_per_processor": rng.choice(("512 MiB", "2 GiB", "8 GiB")),
+        "fizzle_seconds": 3 * boot + 20,
+    }
+    options |= {"gpus": int(rng.random() < 0.4 and any(host.get("gpus") for host in hosts))}
+    counted = {"work_command": "/bin/count", "work_seconds": between(rng, 10, 30)}
+    minimum = {"idle_seconds": 120, "min_machines_running": between(rng, 1, 4)}
+    long_running, one_job_each = counted | {"idle_seconds": 120}, counted | {"proof": "job_started"}
+    options |= rng.choice(
+        (long_running, long_running, long_running, one_job_each, counted | minimum, minimum)
+    )
+    payload = Payload(
+        work_seconds=life,
+        boot_seconds=(boot, boot),
+        empty_seconds=1,
+        job_started_seconds=1 if "proof" in options else None,
+        counts_running=rng.random() < 0.5,
+    )
+    arrivals = sorted((rng.uniform(0, seconds), rng.choice((1, 1, 30))) for _ in range(between(rng, 1, 10)))
+    offered = _some_hosts(rng, len(hosts)) if rng.random() < 0.2 else tuple(range(len(hosts)))
+    return PlannedTarget(options, payload, tuple(arrivals), offered)
 
 
 def _program(rng, options):

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import math
 
+from msgspec.structs import astuple
+
 from tests.simulation.judge import needs_of
 from tests.simulation.site_storms.checks import require
 from tests.simulation.site_storms.plan import HOUR
@@ -80,7 +82,19 @@ def room_for(site, target):
             lost = (one.whole.hold(needs) - one.whole.less(probe).hold(needs) for one in nodes)
             machines -= max(lost, default=0)
     caps = target.max_machines_running, target.max_processors_running // target.max_processors
-    return min([max(int(any(one.whole.hold(needs) for one in nodes)), machines), *filter(None, caps)])
+    machines = min([max(int(any(one.whole.hold(needs) for one in nodes)), machines), *filter(None, caps)])
+    if target.is_long_running and not target.has_count:
+        machines = min(machines, target.min_machines_running)
+    return max(0, machines - _lost_to_minimums(site, target, needs))
+
+
+def _lost_to_minimums(site, target, needs):
+    """Return how many machines the workers that other targets always run keep out at most."""
+    lost = 0
+    for other in (one for one in site.targets.values() if one is not target):
+        pairs = zip(astuple(needs_of(other, other.max_processors)), astuple(needs), strict=True)
+        lost += other.min_machines_running * max(math.ceil(used / need) for used, need in pairs if need)
+    return lost
 
 
 def _wait(site, name, jobs, hangs, most):
@@ -107,11 +121,12 @@ def _wait(site, name, jobs, hangs, most):
 
 
 def _await_leaving(site):
-    """Wait until only spare ones are left of the workers that stay. Others would take new jobs at once."""
+    """Wait until only spare workers and the minimum are left. Others would take new jobs at once."""
     for target in (one for one in site.targets.values() if one.is_long_running):
         steps = STEPS_DOWN * max(target.work_seconds, target.idle_seconds / 2)
+        kept = max(target.spare_machines, target.min_machines_running)
         until = site.clock.now + PATIENCE_MAX * RECENT_PART * target.idle_seconds + steps
-        while sum(len(node.running(target.name)) for node in site.nodes.values()) > target.spare_machines:
+        while sum(len(node.running(target.name)) for node in site.nodes.values()) > kept:
             require(site.clock.run_next(until), "idle workers stay", target.name)
 
 

@@ -8,6 +8,7 @@ import traceback
 from msgspec.structs import replace
 
 from tests.simulation.checkers import BrokenPromiseError
+from tests.simulation.site_storms.competition import check_competition
 from tests.simulation.site_storms.plan import draw
 from tests.simulation.site_storms.recovery import check_recovery
 from tests.simulation.site_storms.storm import Storm
@@ -21,6 +22,8 @@ def failure_of(plan, trace=None):
         storm = Storm(plan, trace)
         storm.rage()
         check_recovery(storm)
+        if plan.has_rivals:
+            check_competition(storm)
     except BrokenPromiseError as error:
         failure = str(error)
     except Exception as error:  # noqa: BLE001 (it is reported with its seed)

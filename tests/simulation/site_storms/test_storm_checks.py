@@ -11,6 +11,7 @@ from tests.simulation.site_storms.run import COMMAND, failure_of, narrowed
 from tests.simulation.site_storms.storm import Storm
 from vacnet.agent.restore import restore
 from vacnet.config.sections import GIB
+from vacnet.decide.time_slices import Round
 from vacnet.simulate.site import Payload
 
 pytestmark = pytest.mark.medium
@@ -135,6 +136,29 @@ def test_a_storm_passes_and_finds_a_bug_in_the_plan_for_workers(monkeypatch, fai
     storm, rule, broken = WORKER_CASES[failure]
     Storm(storm).rage()
     monkeypatch.setattr(f"vacnet.agent.long_running.{rule}", broken)
+    assert failure_of(storm).partition(":")[0] == failure
+
+
+def rivals(**options):
+    """Return two targets of long-running workers on one host, whose only GPU both need."""
+    one = plan(jobs=1, life=10, seconds=60, **WORKERS | {"work_seconds": 30, "gpus": 1})
+    other = replace(one.targets["a"], hosts=(0,))
+    targets = {"a": replace(other, options=other.options | options), "b": other}
+    return replace(one, hosts=(one.hosts[0] | {"gpus": 1},), targets=targets, has_rivals=True)
+
+
+RIVAL_CASES = {
+    "starved": (rivals(), "room.givers._Choice.by_turns", lambda _: False),
+    "flapping": (rivals(), "room.standing.round_of", lambda _: Round(120, 60, 60)),
+    "below the minimum": (rivals(min_machines_running=1), "room.givers.own_minimum", lambda _: []),
+}
+
+
+@pytest.mark.parametrize("failure", RIVAL_CASES)
+def test_a_storm_passes_and_finds_a_bug_in_the_rules_for_competing_queues(monkeypatch, failure):
+    storm, rule, broken = RIVAL_CASES[failure]
+    assert failure_of(storm) == ""
+    monkeypatch.setattr(f"vacnet.agent.{rule}", broken)
     assert failure_of(storm).partition(":")[0] == failure
 
 

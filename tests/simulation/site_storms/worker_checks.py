@@ -8,7 +8,7 @@ from tests.simulation.judge import needs_of
 from tests.simulation.site_storms.checks import require
 from tests.simulation.site_storms.faults import Kind
 from vacnet.agent import events
-from vacnet.agent.long_running.leaving import OLD, OUTDATED
+from vacnet.agent.long_running.leaving import NOT_NEEDED, OLD, OUTDATED
 
 CAP_SECONDS = 30.0
 """A lowered cap must be reached in this time."""
@@ -29,6 +29,7 @@ class WorkerChecks:
         self.storm = storm
         self._at_start = {}
         """By target, its workers and slots since anything but a rollout last took some away."""
+        self.gave_way_at = []
 
     def disturbed(self):
         self._at_start.clear()
@@ -55,6 +56,9 @@ class WorkerChecks:
         worker = node.machines[what.uuid]
         known = node.agent.scheduler.targets[worker.target]
         vacating = {one.uuid for vacancy in known.rollout.vacancies for one in vacancy.machines}
+        self.gave_way_at += [self.storm.clock.now] * bool(what.waiting_target)
+        if what.waiting_target or what.reason == NOT_NEEDED:
+            self._check_minimum(node, worker)
         if what.uuid in vacating:
             self._check_room(node, known.definition, vacating)
         elif what.reason == OUTDATED or (what.reason == OLD and worker.definition.outlives_deadline):
@@ -69,6 +73,13 @@ class WorkerChecks:
         for target in targets:
             if any(one.processors_kept for one in targets if one is not target):
                 self._at_start.pop(target.name, None)
+
+    def _check_minimum(self, node, worker):
+        """A worker in reserve leaves before it comes back on one of the site's own hosts."""
+        target = self._agreed(worker.target, CAP_SECONDS)
+        if target and not node.settings.overflow_after_seconds:
+            left = len(self._serving(target.name)) - 1
+            require(left >= target.min_machines_running, "below the minimum", f"{target.name} has {left}")
 
     def _check_room(self, node, target, vacating):
         free = node.whole

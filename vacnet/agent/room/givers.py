@@ -32,7 +32,7 @@ from vacnet.decide.rule_version import Rules
 
 GUESS_SECONDS = 5.0
 """A worker that seemed idle has a job after all if it has not left within this time."""
-OVERDUE_SECONDS = 120.0
+OVERDUE_SECONDS = 30.0
 """A taker whose turn is this late also gets the room of targets that are within their shares."""
 
 Leaver = tuple[ScheduledTarget, OwnMachine]
