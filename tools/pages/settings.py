@@ -172,6 +172,7 @@ _COMPUTED_DEFAULTS = {
     "workers",
     "fizzle_seconds": f"`{Target(name='').fizzle_seconds}`; `{FIZZLE_SECONDS}` for long-running workers",
     "files_directory": "",
+    "memory": "",
     "overflow_after_seconds": "",
     "benchmark": "`{}`",
 }

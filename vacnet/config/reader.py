@@ -281,7 +281,8 @@ class Reader(msgspec.Struct):
             return FileProblem(fault.code, fault.text, remedy, place=place, key=key)
         what = f"key in [{dotted(path)}]" if path else "section or key"
         if sections := self.sections_with(canonical(fault.key)[0]):
-            longer = [f"`{name}`" for name in known if name.endswith(f"_{fault.key}")]
+            each = f"{fault.key}_per_processor"
+            longer = [f"`{name}`" for name in known if name.endswith(f"_{fault.key}") or name == each]
             other = f"use {' or '.join(longer)}" if longer else "correct the name"
             remedy = f"move {fault.key} to {' or '.join(sections)}, or {other}"
             return FileProblem("key.misplaced", f"unknown {what}", remedy, place=place, key=key)

@@ -128,6 +128,14 @@ _OVERFLOW_DELAY = msgspec.structs.replace(
 """0 is refused, because it could be read as either."""
 
 
+AUTO = "auto"
+_HOST_MEMORY = msgspec.structs.replace(
+    MEMORY,
+    expected=f'"{AUTO}" or {MEMORY.expected}',
+    convert=lambda value: value if value == AUTO else MEMORY.convert(value),
+).called(f'`"{AUTO}"`, or a size such as `"24 GiB"`')
+
+
 class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[factory]`: the resources that this host offers."""
 
@@ -139,10 +147,15 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     pin_processors: Annotated[bool, Setting(boolean())] = False
     """Pins each new machine to its own CPUs, so that `nproc` in the machine shows its real size. This setting
     has no effect in a cloud."""
+    memory_bytes: Annotated[int | str, Setting(or_empty(_HOST_MEMORY), key="memory")] = ""
+    """The memory that machines can use in total. With `auto`, this is
+    [the host's memory less a reserve](host-size.md#memory). The default is `memory_per_processor` for each of
+    the `processors`."""
     memory_bytes_per_processor: Annotated[
         int, Setting(MEMORY, key="memory_per_processor", vac=("mb_per_cpu", "mb_per_processor"))
     ] = 2 * GIB
-    """The memory that this host offers to machines for each of its `processors`."""
+    """The memory that a machine gets for each of its processors, unless its target sets another value.
+    Without `memory`, the host also offers this much for each of its `processors`."""
     disk_gb_per_processor: Annotated[
         int, Setting(DISK_GB, vac=("scratch_gb", "disk_gb_per_cpu", "disk_gb_per_processor"))
     ] = 0

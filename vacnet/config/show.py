@@ -180,6 +180,7 @@ name = "{space}"
 # name = "{node}"
 processors = {processors}
 pin_processors = true               # each worker gets its own CPUs, so `nproc` shows its real size
+memory = "auto"                     # for all workers together: the host's memory, less a reserve
 memory_per_processor = "2 GiB"      # the memory that a worker gets for each of its processors
 # draining = true                   # start no new workers, and let the running ones finish
 # Only grid sites need these two settings, for accounting:

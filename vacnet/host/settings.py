@@ -30,7 +30,7 @@ import msgspec
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.key_file import Key, read_keys
 from vacnet.config.peers_file import Peer, read_peers
-from vacnet.config.sections import FactorySettings
+from vacnet.config.sections import AUTO, FactorySettings
 from vacnet.config.settings import HostDefaults, ParsedSettings, read_settings
 from vacnet.config.show import bracketed, waiting_for_restart
 from vacnet.config.site import Settings
@@ -335,7 +335,16 @@ def factory_resources(factory: FactorySettings) -> Resources:
     """Return what a factory with these settings offers to machines."""
     return Resources(
         processors=factory.processors,
-        memory_bytes=factory.processors * factory.memory_bytes_per_processor,
+        memory_bytes=offered_memory(factory),
         disk_bytes=factory.processors * factory.disk_gb_per_processor * GB or UNLIMITED,  # 0: no limit
         gpus=factory.gpus,
     ).sharing_gpus(factory.machines_per_gpu)
+
+
+def offered_memory(factory: FactorySettings, root: Path = Path("/")) -> int:
+    """Return the bytes that machines can use in total. The kernel's files are read below `root`."""
+    if factory.memory_bytes == AUTO:
+        from vacnet.host.memory import automatic_memory, total_memory  # late: few commands need the drivers
+
+        return automatic_memory(factory, total_memory(root))
+    return int(factory.memory_bytes or factory.processors * factory.memory_bytes_per_processor)

@@ -21,7 +21,7 @@ MOUNT = "30 1 0:1 / {point} {options} {fields}- {kind} source rw\n"
 
 
 def _settings(state, targets=(), toml=""):
-    text = f'{toml}\n[factory]\ndisk_free_min = "0 MiB"\n'
+    text = f'[factory]\ndisk_free_min = "0 MiB"\n{toml}\n'
     return replace(make_settings(text, state_directory=str(state), processors=2), targets=targets)
 
 
@@ -106,6 +106,21 @@ def test_a_machine_that_selinux_keeps_from_its_directory(tmp_path, label, enforc
 )
 def test_more_memory_for_machines_than_the_host_has(tmp_path, kibibytes, status, code):
     found = _check(tmp_path, {"proc/meminfo": f"MemTotal:  {kibibytes} kB\nMemFree: 9 kB\n"})
+    _expect(_about("memory", found), (status, code))
+
+
+@pytest.mark.parametrize(
+    ("gibibytes", "line", "status", "code"),
+    [
+        (24, "", WARNING, "memory.unused"),
+        (7, "", OK, "memory.enough"),
+        (24, 'memory = "4 GiB"', OK, "memory.enough"),
+        (24, 'memory = "auto"', OK, "memory.enough"),
+        (1, 'memory = "auto"', WARNING, "memory.overcommitted"),
+    ],
+)
+def test_much_less_memory_for_machines_than_the_host_has(tmp_path, gibibytes, line, status, code):
+    found = _check(tmp_path, {"proc/meminfo": f"MemTotal:  {gibibytes << 20} kB\n"}, toml=line)
     _expect(_about("memory", found), (status, code))
 
 

@@ -137,13 +137,13 @@ def test_a_target_with_counted_jobs_and_no_share_gets_a_warning(check, share, is
 
 
 def test_a_target_that_is_too_large_for_this_host(check):
-    room = '[factory]\nprocessors = 4\nmemory_per_processor = "1 GiB"\n'
+    room = '[factory]\nprocessors = 4\nmemory = ""\nmemory_per_processor = "1 GiB"\n'
     target = '[targets.{}]\nmachine_model = "process"\nuser_data = "https://example.org/x"\n{}\n'
     large = target.format("cores", "min_processors = 8") + target.format("gpu", "gpus = 1")
     problems = check(PROCESS + room + large + target.format("fits", 'memory_per_processor = "4 GiB"'))
     assert where(problems) == [
-        (6, "targets.cores", "target.too-large"),
-        (10, "targets.gpu", "target.too-large"),
+        (7, "targets.cores", "target.too-large"),
+        (11, "targets.gpu", "target.too-large"),
     ]
     wording.check([one["message"] for one in problems])
 

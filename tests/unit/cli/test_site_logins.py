@@ -25,7 +25,7 @@ from vacnet.host.load_config import load_config
 from vacnet.site.releases import is_older
 from vacnet.site.setup import new_settings
 from vacnet.site.setup.package import read_package
-from vacnet.site.setup.root_steps import Facts
+from vacnet.site.setup.root_steps import _STEPS, Facts
 from vacnet.site.ssh.login import LOGINS_MAX, log_in
 from vacnet.site.ssh.names import host_for
 from vacnet.site.ssh.side_by_side import side_by_side
@@ -318,6 +318,31 @@ def test_a_new_host_gets_its_port_and_what_it_needs_of_this_hosts_own_settings(h
         {"exclude": ["old"]} if is_given else {}
     )
     assert written.get("runtimes") == ({"process": {"process_user": "work"}} if is_given else None)
+
+
+@pytest.mark.parametrize(
+    ("file", "line", "memory"),
+    [
+        ("conf.d/a.local.toml", 'memory = "200 GiB"', "auto"),
+        ("conf.d/a.local.toml", 'memory_per_processor = "1 GiB"', "auto"),
+        ("conf.d/a.toml", 'memory_per_processor = "1 GiB"', None),
+    ],
+)
+def test_a_new_host_offers_its_own_memory_unless_the_site_says_otherwise(hosts, file, line, memory):
+    (hosts.own / "conf.d").mkdir()
+    (hosts.own / file).write_text(f"[factory]\n{line}\n")
+    site, facts = hosts.find(peers=["wn02.test"]), Facts(node="wn02.test", processors=2, installed="")
+    text = new_settings.main_file(site, load_config(hosts.own).settings, site.others[0], facts, "wn02.test")
+    assert tomllib.loads(text)["factory"].get("memory") == memory
+
+
+@pytest.mark.parametrize("known", ['[factory]\nmemory = "auto"\n', "[factory]\n"], ids=["new", "old"])
+def test_a_new_host_gets_no_setting_that_its_release_would_refuse(tmp_path, known):
+    script = (
+        f'config=$1 unfinished=u known=$2\n{_STEPS}\nvacnet() {{ echo "$known"; }}; write_settings "$3" k p'
+    )
+    subprocess.run(["sh", "-ec", script, "sh", tmp_path, known, '[factory]\nmemory = "auto"\n'], check=True)
+    assert (tmp_path / "vacnet.toml").read_text() == known
 
 
 def deb(control):

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import os
-import re
 import resource
 import shutil
 import stat
@@ -24,7 +23,9 @@ from vacnet.cli.checks.capabilities import capabilities_or_problem
 from vacnet.cli.checks.isolation import is_other_users_factory
 from vacnet.cli.checks.shutdown import check_shutdown
 from vacnet.config.model import Model
+from vacnet.config.sections import AUTO
 from vacnet.config.site import Settings
+from vacnet.config.text import format_size
 from vacnet.console.doctor import bad, good, warning
 from vacnet.console.health import Finding
 from vacnet.drivers.host import (
@@ -43,7 +44,8 @@ from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.process import prepare
 from vacnet.factory.systemd import ask_systemctl
 from vacnet.factory.udp import ENLARGE_BUFFER, Endpoint
-from vacnet.host.settings import factory_resources, nearest_existing
+from vacnet.host.memory import automatic_memory, total_memory
+from vacnet.host.settings import nearest_existing, offered_memory
 from vacnet.host.udp_socket import RECEIVE_BUFFER_BYTES
 from vacnet.machines import directory, selinux
 from vacnet.machines.driver import UnavailableError
@@ -173,23 +175,32 @@ MEMORY_PROMISED_MAX = 1.1
 
 A host with 2 GiB for each processor reports a little less, because the kernel keeps some for itself.
 """
+MEMORY_OFFERED_MIN = 2 / 3
+"""How little a host without `memory` may offer, as a part of what `auto` would."""
 
 
 def _check_memory(host: InspectedHost) -> Iterator[Finding]:
-    found = re.search(r"^MemTotal: *(\d+) kB", host.read("proc/meminfo"), re.MULTILINE)
-    total = int(found[1]) << 10 if found else 0
+    if not (total := total_memory(host.root)):
+        return
     factory = host.settings.factory
-    promised = factory_resources(factory).memory_bytes
-    if total and promised > total * MEMORY_PROMISED_MAX:
+    offered, automatic = offered_memory(factory, host.root), automatic_memory(factory, total)
+    use_auto = f'set memory = "{AUTO}" in [factory] to offer {size(automatic)}'
+    if offered > total * MEMORY_PROMISED_MAX:
+        lower = f"lower memory_per_processor in [factory] to less than {size(total)}"
         yield warning(
             "memory.overcommitted",
-            f"machines may use {size(promised)} of memory in total, but this host has only {size(total)}, so "
+            f"machines may use {size(offered)} of memory in total, but this host has only {size(total)}, so "
             "the kernel may kill them",
-            f"set memory_per_processor in [factory] to at most {size(total // factory.processors)}, or lower "
-            "processors",
+            use_auto if automatic <= total * MEMORY_PROMISED_MAX else f'{lower}, with memory = "{AUTO}"',
         )
-    elif total:
-        yield good("memory.enough", f"{size(total)}, of which machines may use {size(promised)}")
+    elif not factory.memory_bytes and offered < automatic * MEMORY_OFFERED_MIN:
+        yield warning(
+            "memory.unused",
+            f"this host has {size(total)} of memory, but machines may use only {size(offered)} in total",
+            f'{use_auto}; if the rest is for other programs, set memory = "{format_size(offered)}"',
+        )
+    else:
+        yield good("memory.enough", f"{size(total)}, of which machines may use {size(offered)}")
 
 
 NETWORK_FILE_SYSTEMS = frozenset({"nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.sshfs", "9p", "afs", "lustre"})

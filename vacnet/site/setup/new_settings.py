@@ -52,6 +52,8 @@ def main_file(site: Site, own: Settings, host: Host, facts: Facts, name: str) ->
         put("space", "exclude", list(own.space.exclude))
     if name != facts.node:
         put("factory", "name", name)
+    if "factory.memory_per_processor" in own.places and not is_only_here("factory.memory_per_processor"):
+        del document["factory"]["memory"]  # the site has said what each host offers
     if is_only_here("runtimes.process.process_user"):  # without one, root runs no processes
         put("runtimes", "process", {"process_user": own.process.process_user})
     return tomlkit.dumps(document)

@@ -96,6 +96,11 @@ put() {  # NAME MODE TEXT
     chmod "$2" "$config/.$1.new"; sync "$config/.$1.new"; mv "$config/.$1.new" "$config/$1"
 }
 
+for_this_release() {  # SETTINGS; older releases would refuse `memory`
+    if vacnet files vacnet.toml </dev/null 2>/dev/null | grep -q '^memory = '; then printf %s "$1"
+    else printf %s "$1" | grep -v '^memory = '; fi
+}
+
 write_settings() {  # SETTINGS KEYS PEERS
     mkdir -p "$config"
     if [ ! -e "$config/$unfinished" ]; then
@@ -104,7 +109,8 @@ write_settings() {  # SETTINGS KEYS PEERS
     fi
     put space.key 600 "$2"
     [ -e "$config/peers.toml" ] || put peers.toml 644 "$3"
-    [ -e "$config/vacnet.toml" ] || put vacnet.toml 644 "$1"
+    [ -e "$config/vacnet.toml" ] || put vacnet.toml 644 "$(for_this_release "$1")
+"
 }
 
 add_users() {  # NAME NUMBER ...; hosts that share a file system need the same numbers
