@@ -1,8 +1,7 @@
 """What goes into an agent and comes out: its saved state, events and effects.
 
-The daemon and the simulation carry out effects in order. `PersistEpoch` is on disk before the next effect;
-writes of the other `Persist…` effects are queued. Times are seconds on their monotonic clock (CLOCK_BOOTTIME
-in a factory); addresses are `(ip, port)`.
+Effects are carried out in order. `PersistEpoch` is on disk before the next effect; other writes are queued.
+Times are seconds on a monotonic clock (CLOCK_BOOTTIME in a factory); addresses are `(ip, port)`.
 """
 
 from __future__ import annotations
@@ -315,6 +314,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Measurements of the host, and its admin's orders."""
 
     load: float = 0.0
+    load_excess: float = 0.0
+    """The part of `load` that is our machines' threads beyond their processors. The veto ignores it."""
     processors: int = 0
     """All of the host's processors, which may be more than the factory uses; 0 if unknown."""
     memory_free_bytes: int = 1 << 62

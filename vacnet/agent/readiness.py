@@ -69,6 +69,11 @@ class Host(msgspec.Struct):
         return Rule.HOST_SETTLING in self.vetoes
 
     @property
+    def load(self) -> float:
+        """Return the load that counts against the limit."""
+        return self.facts.load - self.facts.load_excess
+
+    @property
     def load_limit(self) -> float:
         """Return the highest load allowed. The load is that of the whole host, not only of its machines."""
         return self.settings.overload_per_processor * max(self.settings.processors, self.facts.processors)
@@ -100,7 +105,7 @@ class Host(msgspec.Struct):
     def _shortages(self) -> dict[Rule, object]:
         facts, settings = self.facts, self.settings
         return {
-            Rule.HOST_OVERLOAD: facts.load > self.load_limit * (1 - self._margin(Rule.HOST_OVERLOAD)),
+            Rule.HOST_OVERLOAD: self.load > self.load_limit * (1 - self._margin(Rule.HOST_OVERLOAD)),
             Rule.HOST_MEMORY: facts.memory_free_bytes
             < round(settings.memory_free_bytes_min * (1 + self._margin(Rule.HOST_MEMORY))),
             Rule.HOST_DISK: facts.disk_unusable
@@ -114,6 +119,7 @@ class Host(msgspec.Struct):
         measured = msgspec.structs.replace(
             before,
             load=facts.load,
+            load_excess=facts.load_excess,
             memory_free_bytes=facts.memory_free_bytes,
             disk_free_bytes=facts.disk_free_bytes,
         )

@@ -175,7 +175,7 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
         float, Setting(number(0.1, 1000), vac=("overload_per_cpu", "overload_per_processor"))
     ] = 1.25
     """No machines start while the load average, divided by the host's total number of processors, is higher
-    than this value."""
+    than this value. [Extra threads of workers](host-size.md#load) do not count."""
     overflow_after_seconds: Annotated[int, Setting(_OVERFLOW_DELAY)] = 0
     """Keeps this factory [in reserve](overflow.md). It then starts machines only for jobs that have waited in
     a queue for this long, and for which the regular factories have no room. By default, a factory is not in

@@ -44,6 +44,7 @@ from vacnet.factory.credentials import CredentialWatch
 from vacnet.factory.drivers import Drivers
 from vacnet.factory.event_log import EventLog
 from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers, restore
+from vacnet.factory.excess_load import ExcessLoad
 from vacnet.factory.health.conditions import ConditionWatch
 from vacnet.factory.health.crashes import CrashWatch
 from vacnet.factory.health.drift import DriftWatch
@@ -309,7 +310,7 @@ class Factory:
             self._manager.run(),
             self._pipes.run(),
             self._downtimes.run(),
-            self._host.run(),
+            self._host.run(ExcessLoad(self._agent.host, self._manager.with_drivers).measure),
             self._drivers.follow_offer(self._targets.all, self._offer_changed)
             if self._drivers.cloud
             else self._repositories.run(),

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 from types import MappingProxyType
 
@@ -174,12 +174,13 @@ class HostMonitor:
         free, unusable = _check_disk(self._state_directory, was_unusable=True)
         return free < least * (1 + 2 * MARGIN) or bool(unusable)
 
-    async def run(self) -> None:
-        """Measure the host and probe its engines, for ever."""
+    async def run(self, excess_in: Callable[[float], Awaitable[float]]) -> None:
+        """Measure the host and probe its engines, for ever. `excess_in` returns the excess in a load."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._keep_probing())
             while True:
-                self.measure()
+                load = self._load()
+                self._measure(load, await excess_in(load))
                 await tick(MEASURE_SECONDS)
 
     async def follow_clock(self, deadline: Callable[[], float | None], apply: Callable[[], None]) -> None:
@@ -197,12 +198,19 @@ class HostMonitor:
 
     def measure(self) -> None:
         """Measure load, memory and disk, and report all facts."""
+        self._measure(self._load(), 0.0)
+
+    def _load(self) -> float:
+        return 0.0 if self._is_project else os.getloadavg()[0]
+
+    def _measure(self, load: float, load_excess: float) -> None:
         disk_free_bytes, problem = _check_disk(
             self._state_directory, was_unusable=bool(self.facts.disk_unusable)
         )
         self.facts = replace(
             self.facts,
-            load=0.0 if self._is_project else os.getloadavg()[0],
+            load=load,
+            load_excess=load_excess,
             processors=os.cpu_count() or 0,
             memory_free_bytes=psutil.virtual_memory().available,
             disk_free_bytes=disk_free_bytes,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 import msgspec
 
@@ -177,6 +177,22 @@ class Driver(Protocol):
 
     async def usage(self, machine_id: str) -> Usage:
         """Measure the resources that the machine has used so far; zeros if they are unknown."""
+
+
+class ProcessTree(msgspec.Struct, frozen=True):
+    """Where a machine's processes are on this host."""
+
+    root: int
+    """The PID of the process from which all others descend."""
+    cgroups: list[str]
+
+
+@runtime_checkable
+class RunsProcesses(Protocol):
+    """A driver whose machines are processes of this host, also in containers."""
+
+    def process_tree(self, machine_id: str) -> ProcessTree | None:
+        """Return None unless the machine is running, and we can see its processes. May block."""
 
 
 class NoDriver:

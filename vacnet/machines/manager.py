@@ -270,6 +270,9 @@ class MachineManager:
     def unfinished(self) -> list[Machine]:
         return [worker.machine for worker in self._workers if worker.machine.state is not State.ENDED]
 
+    def with_drivers(self) -> list[tuple[Machine, Driver]]:
+        return [(worker.machine, worker.steps.driver) for worker in self._workers]
+
     def start_unconfirmed(self, uuid: str) -> bool:
         """Whether it is unknown if a machine was started; see `Machine.start_unconfirmed`."""
         worker = self._workers.by_uuid(uuid)

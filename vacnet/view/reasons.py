@@ -67,12 +67,13 @@ def explain_vetoes(host: Host) -> tuple[Reason, ...]:
 
 
 def _overload(host: Host) -> str:
-    load, limit = host.facts.load, host.load_limit
+    load, limit, excess = host.load, host.load_limit, round(host.facts.load_excess, 1)
+    shown = f"{load:.1f} (not counting {excess} from extra threads of machines)" if excess else f"{load:.1f}"
     setting = f"overload_per_processor = {host.settings.overload_per_processor:g} in [factory]"
     if load > limit:
-        return f"the load of {load:.1f} exceeds the limit of {limit:.1f} ({setting})"
+        return f"the load of {shown} exceeds the limit of {limit:.1f} ({setting})"
     return (
-        f"the load is {load:.1f}, back below the limit of {limit:.1f}, but no machines will start until "
+        f"the load is {shown}, back below the limit of {limit:.1f}, but no machines will start until "
         f"it falls to {limit * (1 - MARGIN):.1f} ({setting})"
     )
 

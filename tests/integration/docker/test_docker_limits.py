@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.integration.docker.docker_site import MIB, until
+from tests.support.busy_machine import FOUR_BUSY, assert_that_three_threads_are_excess
 from tools.engine import import_tiny_image
 from vacnet.drivers.docker.monitor import cgroups_of
 from vacnet.drivers.process import processes
@@ -52,6 +53,7 @@ async def test_processors_memory_swap_and_processes_are_held_by_the_kernel(site)
     assert not host["CapAdd"]
     paths = cgroups_of(site.inspect(spec.name)["State"]["Pid"], site.inspect(spec.name)["Id"])
     assert processes.counters(paths)["memory_limit_bytes"] == 64 * MIB
+    assert any("nr_throttled" in processes.fields(f"{path}/cpu.stat") for path in paths)
 
 
 async def test_a_machine_that_forks_without_end_stays_within_its_processes_and_can_be_ended(site):
@@ -208,3 +210,7 @@ async def test_a_container_whose_cpus_the_engine_refuses_runs_unpinned(site):
     spec = replace(site.spec("exit 4"), cpus=(4095,))
     assert (await site.run(spec)).exit_code == 4
     assert site.inspect(spec.name)["HostConfig"]["CpusetCpus"] == ""
+
+
+async def test_threads_beyond_its_processors_are_counted(site):
+    await assert_that_three_threads_are_excess(site.driver(), site.spec(FOUR_BUSY))

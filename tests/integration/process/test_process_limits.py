@@ -15,6 +15,7 @@ from tests.integration.process.process_site import (
     until,
     with_argument,
 )
+from tests.support.busy_machine import FOUR_BUSY, assert_that_three_threads_are_excess
 from vacnet.drivers.process import console_log, processes, system_calls
 from vacnet.drivers.process.prepare import NICENESS
 
@@ -200,3 +201,7 @@ async def test_a_pinned_machine_sees_only_its_cpus(site):
 
 async def test_a_machine_whose_cpus_are_gone_runs_on_the_others(site):
     assert (await site.run(replace(site.spec("exit 4"), cpus=(4095,)))).exit_code == 4
+
+
+async def test_threads_beyond_its_processors_are_counted(site):
+    await assert_that_three_threads_are_excess(site.driver(), site.spec(FOUR_BUSY))

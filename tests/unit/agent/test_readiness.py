@@ -202,6 +202,16 @@ def test_the_load_is_compared_with_all_processors_of_the_host(load, processors, 
     assert _vetoes(_host({"load": load, "processors": processors})) == vetoes
 
 
+def test_the_veto_ignores_the_excess_but_the_row_has_the_whole_load():
+    host = _host({"load": 40.0, "load_excess": 31.0})
+    assert _vetoes(host) == []
+    assert host.row(b"", 0).load == 40.0
+    assert host.set_facts(HostFacts(load=41.0, load_excess=32.0))
+    assert not host.set_facts(HostFacts(load=41.0, load_excess=30.0))
+    assert _vetoes(host) == ["host.overload"]
+    wording.check([reason.words for reason in explain_vetoes(host)])
+
+
 @pytest.mark.parametrize(("load", "stays"), [(9.9, True), (9.0, False)])
 def test_overload_ends_only_a_tenth_below_its_limit(load, stays):
     host = _host({"load": load})

@@ -310,7 +310,9 @@ def test_a_past_decision():
 def answer_on_an_overloaded_host():
     """Return the answer for a target with a queue, whose workers fill the other two hosts."""
     settings = SimpleNamespace(overload_per_processor=1.25)
-    host = SimpleNamespace(facts=SimpleNamespace(load=7.2), load_limit=5.0, settings=settings)
+    host = SimpleNamespace(
+        facts=SimpleNamespace(load_excess=0.0), load=7.2, load_limit=5.0, settings=settings
+    )
     queue = QueueFacts(
         is_used=True, is_expected=False, waiting=3, asked_by=NAMES[1], asked_ago=2.0, claimed=0, fails_on=()
     )

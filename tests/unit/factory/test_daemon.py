@@ -37,7 +37,7 @@ def _configure(home, more=""):
 
 
 async def test_a_factory_of_which_a_part_fails_ends_and_leaves_no_task_behind(tmp_path, monkeypatch):
-    async def fail(_monitor):
+    async def fail(_monitor, _excess_in):
         raise RuntimeError("broken")
 
     monkeypatch.setattr(HostMonitor, "run", fail)

@@ -35,7 +35,7 @@ from vacnet.drivers.docker.client import (
 from vacnet.drivers.docker.create import ONE_SIGNAL_LABEL, TMP_BINDS
 from vacnet.drivers.docker.leaving import ContainerLeaving, read_signalled, write_signalled
 from vacnet.drivers.docker.logs import ConsoleLogs, CopyError
-from vacnet.drivers.docker.monitor import Monitor, Observations, is_layer_hidden
+from vacnet.drivers.docker.monitor import Monitor, Observations, cgroups_of, is_layer_hidden
 from vacnet.drivers.docker.pull import ImagePulls
 from vacnet.drivers.docker.start import ContainerStarter, kill_orphans
 from vacnet.drivers.docker.status import (
@@ -53,7 +53,7 @@ from vacnet.drivers.engine import PAUSED, EngineDriver, Stuck
 from vacnet.drivers.host import CVMFS
 from vacnet.drivers.process.leaving import POLL_SECONDS, signal_number
 from vacnet.machines import directory
-from vacnet.machines.driver import MachineStatus, UnavailableError, Usage
+from vacnet.machines.driver import MachineStatus, ProcessTree, UnavailableError, Usage
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem
 from vacnet.throttle import Throttle
@@ -330,6 +330,12 @@ class DockerDriver(EngineDriver[Container]):
             with self._failures.tolerate(f"measure {container.machine_id}"):
                 usages[container.machine_id] = self._monitor.measure(container)
         return usages
+
+    def process_tree(self, machine_id: str) -> ProcessTree | None:
+        """See `RunsProcesses`."""
+        container = self._objects.get(machine_id)
+        cgroups = cgroups_of(container.pid, container.id) if container else []
+        return ProcessTree(container.pid, cgroups) if container and cgroups else None
 
     # --- events -------------------------------------------------------------------------------
 

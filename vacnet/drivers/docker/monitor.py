@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 MISSED_SECONDS = 60.0
 """When to assume that the engine has missed an end. It usually reports one within milliseconds or seconds."""
 OVER_DISK = "over_disk.json"
-_CONTROLLERS = ("cpuacct", "memory", "")
+_CONTROLLERS = ("cpu", "cpuacct", "memory", "")
 """Controllers of cgroup version 1. The empty name stands for version 2."""
 
 log = structlog.get_logger(__name__)

@@ -34,7 +34,7 @@ from vacnet.drivers.process.fork_client import ForkServer
 from vacnet.drivers.process.ordinary import keeps_home
 from vacnet.drivers.process.plan import EngineFolder, Plan
 from vacnet.drivers.process.prepare import Capabilities, Command
-from vacnet.machines.driver import MachineStatus, StartFailedError, UnavailableError, Usage
+from vacnet.machines.driver import MachineStatus, ProcessTree, StartFailedError, UnavailableError, Usage
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem
 from vacnet.record.disk_full import file_remedy
@@ -333,6 +333,13 @@ class ProcessDriver:
 
     async def usage(self, machine_id: str) -> Usage:
         return await asyncio.to_thread(status.usage_in, self._machines / machine_id)
+
+    def process_tree(self, machine_id: str) -> ProcessTree | None:
+        """See `RunsProcesses`."""
+        folder = status.read_folder(self._machines / machine_id)
+        if folder is None or not folder.running:
+            return None
+        return ProcessTree(folder.number("pid"), folder.plan["cgroups"])
 
     # --- limits -------------------------------------------------------------------------------
 

@@ -137,9 +137,18 @@ def find_living(file: str, content: bytes) -> list[Process]:
 
 def descendants(root: int, processes: dict[int, Process]) -> list[Process]:
     """Return all descendants of `root`, parents before their children. `root` itself is not included."""
+    return below(root, by_parent(processes))
+
+
+def by_parent(processes: dict[int, Process]) -> dict[int, list[Process]]:
     children: dict[int, list[Process]] = {}
     for process in processes.values():
         children.setdefault(process.parent, []).append(process)
+    return children
+
+
+def below(root: int, children: dict[int, list[Process]]) -> list[Process]:
+    """Like `descendants`, for many roots that share one result of `by_parent`."""
     found = list(children.get(root, ()))
     for process in found:
         found.extend(children.get(process.pid, ()))
