@@ -43,6 +43,13 @@ def test_memory_is_halved_if_it_runs_out_first_and_then_nobody_is_asked_any_more
     assert site.until(700).requests(since=400) == []
 
 
+def test_memory_is_kept_while_small_workers_leave_one_after_the_other():
+    small, large = (WORKERS, backlog(seconds=20)), (WORKERS + memory(4), backlog(60, seconds=20))
+    site = CompetingSite(2, 4, seed=1, small=small, large=large).until(200)
+    assert (site.workers("small"), site.workers("large")) == (4, 2)
+    assert len(site.requests()) == 4
+
+
 def test_a_target_that_lacks_processors_and_memory_gets_no_more_than_its_share_of_the_memory():
     large, small = (WORKERS + memory(4), backlog(200)), (WORKERS + memory(1), backlog())
     site = CompetingSite(1, 8, large=large, small=small).until(500)
@@ -171,6 +178,20 @@ def test_turns_get_longer_so_that_slow_starts_cost_a_tenth_of_the_time():
     site = CompetingSite(1, 8, gpus=1, one=slow, other=slow).until(9000)
     assert site.jobs_started("other") > 200
     assert site.jobs_started("one") + site.jobs_started("other") > 0.87 * 900
+
+
+def test_a_slow_start_that_nobody_has_announced_is_waited_for():
+    targets = {
+        "quick": (with_share(GPU, 3), backlog(seconds=30)),
+        "slow": (GPU, backlog(seconds=30, boot=330)),
+    }
+    assert CompetingSite(1, 8, gpus=1, **targets).until(1500).jobs_started("slow") > 0
+
+
+def test_a_job_that_nobody_takes_costs_a_backlog_little_of_the_gpu():
+    stuck = (GPU, jobs((0, 1), seconds=1, more="stuck_jobs = 1"))
+    site = CompetingSite(1, 8, gpus=1, stuck=stuck, good=(GPU, backlog(30, seconds=30))).until(3600)
+    assert site.jobs_started("good") > 95
 
 
 def test_the_longest_wait_ends_first_although_jobs_take_minutes():

@@ -54,13 +54,13 @@ def test_a_missing_minimum_comes_before_a_much_larger_share():
     video = (WORKERS.replace("share = 1", "share = 1000"), backlog())
     site = CompetingSite(2, 4, mail=minimum(4), video=video).until(100)
     site.nodes[0].crash()
-    assert site.until(200).by_host("mail") == [4]
+    assert site.until(220).by_host("mail") == [4]
 
 
 def test_a_missing_minimum_takes_the_last_worker_of_another_target_without_waiting_for_its_turn():
     site = CompetingSite(2, 1, mail=minimum(1), video=(WORKERS, backlog(30))).until(100)
     host_of(site, "mail").crash()
-    assert site.until(160).workers("mail") == 1
+    assert site.until(220).workers("mail") == 1
 
 
 def test_a_missing_minimum_gets_the_room_that_is_kept_for_a_large_worker():
@@ -68,7 +68,7 @@ def test_a_missing_minimum_gets_the_room_that_is_kept_for_a_large_worker():
     large = (WORKERS + "min_processors = 4", backlog(60))
     site = CompetingSite(2, 4, mail=minimum(2), pilots=pilots, large=large).until(100)
     site.nodes[0].crash()
-    assert site.until(200).by_host("mail") == [2]
+    assert site.until(220).by_host("mail") == [2]
 
 
 def test_a_worker_moves_to_a_host_that_returns_and_the_minimum_is_met_meanwhile():
@@ -79,6 +79,38 @@ def test_a_worker_moves_to_a_host_that_returns_and_the_minimum_is_met_meanwhile(
     assert site.until(140).by_host("app") == [1, 2]
     assert site.watch("app", 200) == {2, 3}
     assert site.by_host("app") == [1, 1]
+
+
+def test_a_host_whose_workers_fail_takes_over_only_once(monkeypatch):
+    site = Site(monkeypatch, 2, 4, *minimum(2, NO_QUEUE))
+    site.bad_host, site.crash_seconds = site.nodes[0], 60
+    site.bad_host.end_machine(next(iter(site.bad_host.workers)), "700 crashed", 30)
+    assert site.run.until(3000).machines("app", since=900) == []
+
+
+@pytest.mark.parametrize("rival", [NO_JOBS, backlog(seconds=20)], ids=["free", "full"])
+def test_a_worker_moves_out_of_the_way_of_a_target_that_fits_only_on_its_host(rival):
+    model = (WORKERS + "gpus = 1\nmin_processors = 2", backlog(300))
+    targets = {
+        "mail": minimum(2, NO_QUEUE),
+        "model": model,
+        "rival": (WORKERS, rival.replace("[0.0,", "[0.01,")),
+    }
+    site = CompetingSite(1, 2, gpus=1, more_hosts="processors = 4", **targets).until(290)
+    assert min(site.watch("mail", 200)) == 2
+    assert site.by_host("mail") == [0, 2]
+    assert site.until(1400).jobs_started("model") > 0
+
+
+def test_no_room_is_kept_that_never_comes():
+    mail = (SINGLE, NO_JOBS)
+    large, small = (WORKERS + "min_processors = 4", backlog(60)), (WORKERS, backlog(200))
+    assert CompetingSite(1, 4, mail=mail, large=large, small=small).until(300).workers("small") == 3
+
+
+def test_workers_of_the_minimum_have_the_smallest_size():
+    site = CompetingSite(1, 8, mail=minimum(2, NO_QUEUE + "max_processors = 8\n"))
+    assert site.until(60).processors() == {"mail": 2}
 
 
 def test_a_hold_stops_the_minimum():
@@ -104,8 +136,9 @@ def test_a_single_worker_starts_elsewhere_when_its_host_is_lost():
     assert site.until(200).watch("app", 100) == {1}
 
 
-def test_a_single_worker_is_not_doubled_while_its_factory_restarts():
-    site = CompetingSite(3, 4, app=(SINGLE, NO_JOBS)).until(60)
+@pytest.mark.parametrize("options", [SINGLE, minimum(1)[0]], ids=["capped", "uncapped"])
+def test_a_single_worker_is_not_doubled_while_its_factory_restarts(options):
+    site = CompetingSite(3, 4, app=(options, NO_JOBS)).until(60)
     node = host_of(site, "app")
     node.tell(Stopping())
     node.crash()
@@ -130,6 +163,14 @@ def test_a_single_worker_ends_before_its_replacement_starts(monkeypatch):
     assert site.watch(200) == [NEW]
     old, new = site.run.machines("app")
     assert old.ended <= new.began
+
+
+def test_a_single_worker_is_replaced_by_a_new_version_after_another_host_is_lost(monkeypatch):
+    site = Site(monkeypatch, 3, 4, SINGLE, NO_JOBS)
+    next(node for node in site.nodes if node.workers).crash()
+    site.run.until(400)
+    site.deploy(NEW)
+    assert site.watch(100) == [NEW]
 
 
 @pytest.mark.parametrize("revision", [NEW, BROKEN])

@@ -127,7 +127,7 @@ def test_a_factory_in_reserve_replaces_a_worker_that_hangs_on_a_full_host(monkey
     with monkeypatch.context() as hang:
         hang.setattr(run.space.workloads["ci"], "start", lambda _: None)
         run.until(70)
-    assert run.until(200 + DELAY).jobs_started("ci") == 1
+    assert run.until(800).jobs_started("ci") == 1
 
 
 def test_a_target_without_a_count_never_runs_in_reserve():

@@ -13,6 +13,7 @@ machine (`OwnMachine.is_serving`), and `ScheduledTarget.has_long_running` says w
 
 from __future__ import annotations
 
+import enum
 import math
 from collections.abc import Callable, Collection
 from typing import ClassVar
@@ -42,6 +43,15 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     """False while new machines fail, or cannot be created, on all hosts."""
 
 
+class TakeOver(enum.Enum):
+    """From which kind of host a worker of a minimum moves."""
+
+    FROM_CROWDED = enum.auto()
+    """One that has several of them."""
+    FROM_DOUBTED = enum.auto()
+    """One that is not fit. Other targets give way for that."""
+
+
 class JudgedEnd(msgspec.Struct, frozen=True):
     """What the end of a machine says about its target."""
 
@@ -61,8 +71,8 @@ class DemandSource(msgspec.Struct):
     """Whether each machine is started for particular jobs."""
     can_move: ClassVar[bool] = False
     """Whether a machine may be asked to leave so that one on another host takes over."""
-    takes_over: bool = False
-    """Whether this host wants one more machine, so that a minimum is on more hosts."""
+    takes_over: TakeOver | None = None
+    """Why this host wants one more machine, so that one of a minimum can move here."""
 
     # --- what happens -----------------------------------------------------------------------------------
 
@@ -134,6 +144,11 @@ class DemandSource(msgspec.Struct):
     def start_seconds(self) -> float:
         """How long a machine that is asked to leave and comes back takes until its first job."""
         return 0.0
+
+    @property
+    def may_be_starting(self) -> bool:
+        """Whether its only machines have yet to take a job, and may need far longer than `start_seconds`."""
+        return False
 
     @property
     def needs_every_answer(self) -> bool:

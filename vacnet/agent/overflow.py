@@ -143,9 +143,10 @@ class Overflow(msgspec.Struct):
         demand, each = status.demand, status.target.slots_each
         has_count, is_in_touch = demand.has_count and demand.is_dealt, members.has_own_host()
         missing = _machines_missing(status) if has_count and is_in_touch else 0
-        self._waiting.note(missing, now - self.after_seconds, now)
+        if missing or not demand.stands_still:  # such jobs are tried too briefly for the delay to pass
+            self._waiting.note(missing, now - self.after_seconds, now)
         not_booting = math.ceil((demand.waiting - booting) / each)
-        machines = min(self._waiting.overdue, not_booting) - room
+        machines = min(self._waiting.overdue, missing, not_booting) - room
         reasons = {
             HeldBack.NO_COUNT: not has_count,
             HeldBack.CUT_OFF: not is_in_touch,

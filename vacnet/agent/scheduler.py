@@ -250,8 +250,9 @@ class Scheduler:
         self._take_back(members, now)
         updates = (target.space.next_update(now) for target in self.in_turn())
         self.wake(min(updates, default=members.changes_at))
+        keep_room = self.keep_room(now)
         for target in self.in_turn(self.targets[name] for name in self.large):
-            self.keep_room(now).review(target)
+            keep_room.review(target)
             self.wake(target.reservation.next_change(now))
         growing = [one for one in self.in_turn() if one.space.growth.goes_on(now) and self.rules.knows_demand]
         growth = RoomToGrow(self.capacity, growing, self.space_capacity, now)

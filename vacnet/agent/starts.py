@@ -16,6 +16,7 @@ from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.rules import Reason, Rule
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.demand import DemandKind
 from vacnet.decide.rule_version import Rules
 
 OPEN_TICKET = -1
@@ -83,6 +84,8 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         most = min(
             self.capacity.machine_size(target, self.now), tickets.processors_left(status, status.claims)
         )
+        if status.demand.for_minimum or status.demand.kind is DemandKind.FIXED:  # these never give way
+            return min(most, definition.min_processors)
         if not status.demand.is_dealt or not definition.jobs_per_processor:
             return most
         if status.demand.is_for_spares:

@@ -114,7 +114,7 @@ class Turns(msgspec.Struct, frozen=True):
 
 def _spreads(target: ScheduledTarget) -> bool:
     """Return whether the next machines belong to a minimum, and so go to the hosts that have the fewest."""
-    return target.demand.for_minimum > 0 or target.space.source.takes_over
+    return target.demand.for_minimum > 0 or target.space.source.takes_over is not None
 
 
 def _why_none_is_wanted(target: ScheduledTarget) -> Reason:

@@ -261,7 +261,7 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     leave_by: float | None = None
     """The time by which it has to leave, in Unix seconds. Null if it was not asked to leave."""
     leave_for: str = ""
-    """The target that waits for its processors, if it was asked to leave."""
+    """The target that waits for its room, if it was asked to leave."""
     grace_seconds: float = 30.0
     """Time between the request to stop and the kill."""
     leave_reason: str = ""

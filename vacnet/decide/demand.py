@@ -46,8 +46,12 @@ class Demand(msgspec.Struct, frozen=True, gc=False):
     """The same, but 0 if they may well be busy, or were missed the last time that they gave way."""
     for_minimum: int = 0
     """How many of the wanted machines `min_machines_running` needs."""
-    beyond_caps: int = 0
-    """How many of those start in spite of the caps, because machines on silent hosts fill them."""
+    lost: int = 0
+    """Workers on silent hosts that no longer count towards the caps, so that the minimum can start."""
+    set_aside: int = 0
+    """Waiting jobs that long-running workers do not take."""
+    stands_still: bool = False
+    """Whether such workers have failed to take a job since the count last fell."""
 
     @property
     def is_known(self) -> bool:

@@ -151,13 +151,11 @@ def machines_left(
     counted = status.claims if claims is None else tuple(claims)
     target, left = status.target, NO_CAP
     if target.max_machines_running:
-        machines = status.machines_running + status.machines_starting
+        machines = status.machines_running + status.machines_starting - status.demand.lost
         left = target.max_machines_running - machines - claimed_machines(target, counted)
     if target.max_processors_running:
         free = processors_left(status, counted) + except_processors
         left = min(left, max(free // target.max_processors, int(free >= target.min_processors)))
-    if status.demand.beyond_caps:
-        left = max(left, status.demand.beyond_caps - claimed_machines(target, counted))
     return max(0, left)
 
 
@@ -165,11 +163,8 @@ def processors_left(status: TargetStatus, claims: Iterable[Claim]) -> int:
     """Return how many more processors the target's limit allows after these claims; below 0 if exceeded."""
     if not (most := status.target.max_processors_running):
         return NO_CAP
-    claimed = sum(one.processors for one in claims)
-    left = most - status.processors + sum(one.processors for one in status.claims) - claimed
-    if status.demand.beyond_caps:
-        return max(left, status.demand.beyond_caps * status.target.min_processors - claimed)
-    return left
+    uncounted = sum(one.processors for one in status.claims) - sum(one.processors for one in claims)
+    return most - status.processors + uncounted + status.demand.lost * status.target.min_processors
 
 
 def is_capped(target: Target) -> bool:

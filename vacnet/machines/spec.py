@@ -46,7 +46,7 @@ class LeaveRequest(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def why(self) -> str:
-        return self.reason or f"{self.waiting_target} waits for its processors"
+        return self.reason or f"{self.waiting_target} waits for its room"
 
 
 class Spec(msgspec.Struct, frozen=True, kw_only=True):

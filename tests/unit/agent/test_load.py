@@ -279,7 +279,7 @@ def test_more_jobs_than_slots_are_set_aside_only_if_it_is_certain_that_none_runs
 
 
 @pytest.mark.parametrize(
-    ("slots", "running", "failed"), [(3, 0, 3), (0, 0, 0), (1, 1, 0), (1, NOT_COUNTED, 0)]
+    ("slots", "running", "failed"), [(1, 0, 3), (0, 0, 0), (1, 1, 0), (1, NOT_COUNTED, 0)]
 )
 def test_on_a_full_site_tries_fail_only_if_a_worker_is_known_to_be_idle(slots, running, failed):
     workers = Workers(slots)

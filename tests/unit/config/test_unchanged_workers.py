@@ -194,6 +194,7 @@ OF_THE_SITE = {
     "working_directory": "/srv",
     "stop_signal": "SIGINT",
     "idle_seconds": 60,
+    "min_machines_running": 1,
 }
 
 

@@ -3,7 +3,8 @@
     answers of the queue -> `load` (the need) -> `plan` (how many start and leave) -> `leaving` (which ones)
 
 `demand` connects them to the scheduler, and `exits` judges workers that exit by themselves. `idle` counts the
-workers that could give way to other targets, and `minimum` chooses those that never do. During a rollout,
+workers that could give way to other targets, `minimum` chooses those that never do, and `silent` gives up
+those of lost hosts. During a rollout,
 `own_rollout` and `at_start` have this host's part of the sums, `replacing` adds them up, and `vacating` finds
 room. Idle spare machines of other targets are replaced by the same plan.
 

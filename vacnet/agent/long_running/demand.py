@@ -9,16 +9,18 @@ from typing import ClassVar
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.agent.demand_source import DemandSource, JudgedEnd, Situation
+from vacnet.agent.demand_source import DemandSource, JudgedEnd, Situation, TakeOver
 from vacnet.agent.events import QueueAnswered
 from vacnet.agent.long_running import exits
 from vacnet.agent.long_running.census import census_of_space, leaving_of
 from vacnet.agent.long_running.idle import Idle, StartUp
 from vacnet.agent.long_running.load import Keep, Need, Reading
 from vacnet.agent.long_running.plan import Limits, Plan, Wanted, plan
+from vacnet.agent.long_running.silent import SilentWorkers
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.asking import GAP_SECONDS_MIN
 from vacnet.config.model import Target
+from vacnet.decide import tickets
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.host_failures import LocalBackOff
@@ -34,8 +36,6 @@ HURRY_PART = 0.2
 """While workers are being added, the queue is asked after this part of `work_seconds`."""
 ADOPTED = b"adopted"
 """The revision of a worker that was not started as a long-running one, so that it gets replaced."""
-SILENT_SECONDS = 60.0
-"""A minimum waits so long for a silent host before it exceeds a cap. A factory restarts in less."""
 
 
 class LongRunningDemand(DemandSource):
@@ -46,8 +46,7 @@ class LongRunningDemand(DemandSource):
     keep: Keep = msgspec.field(default_factory=Keep)
     idle: Idle = msgspec.field(default_factory=Idle)
     _start_up: StartUp = msgspec.field(default_factory=StartUp)
-    _below_minimum_since: float = math.inf
-    """Since when live hosts have had too few workers, and silent ones have had some."""
+    _silent: SilentWorkers = msgspec.field(default_factory=SilentWorkers)
     _answer: QueueAnswer | None = None
     """The last one that was read; None while no answer counts."""
     _was_unanswered: bool = False
@@ -134,8 +133,7 @@ class LongRunningDemand(DemandSource):
             self.idle.note_loss(now)
         self._start_up.note_workers(self._slots, slots, self._answer.waiting if self._answer else 0, now)
         self._slots = slots
-        is_cut_off = status.machines_silent and _missing_on_live_hosts(status)
-        self._below_minimum_since = min(self._below_minimum_since, now) if is_cut_off else math.inf
+        self._silent.follow(status, now)
         if not local.queue.has_answer(status, now):
             self._answer = None
             self._was_unanswered |= local.queue.since is not None and now >= local.queue.expires_at(status)
@@ -148,11 +146,14 @@ class LongRunningDemand(DemandSource):
 
     @property
     def start_seconds(self) -> float:
-        return min(self._start_up.seconds, self.local.target.fizzle_seconds)
+        return self._start_up.seconds or self.local.target.fizzle_seconds
+
+    @property
+    def may_be_starting(self) -> bool:
+        return self._start_up.is_first
 
     def next_change(self, now: float) -> float:
-        at = self._below_minimum_since + SILENT_SECONDS
-        return at if at > now else math.inf
+        return max(now, self._silent.lost_at)
 
     def _is_new(self, answer: QueueAnswer) -> bool:
         last = self._answer
@@ -169,8 +170,8 @@ class LongRunningDemand(DemandSource):
         reading, failed_tries = _reading_of(status), need.failed_tries
         need.read(target, reading)
         self.keep.read(target, reading, need.slots)
-        self.idle.read(target, reading, need.slots)
-        self._start_up.note_job(need.taken_at)
+        self._start_up.read(target, reading, need.taken_at)
+        self.idle.read(target, reading, need.slots, 0 if self._start_up.is_first else need.set_aside)
         since = -math.inf if reading.runs_no_job else now - 2 * target.fizzle_seconds
         if need.failed_tries > failed_tries and any(one.created_at > since for one in local.unfinished()):
             local.self_check.doubt(now)
@@ -187,14 +188,15 @@ class LongRunningDemand(DemandSource):
         return Wanted(least, max(least, self.keep.slots, 0 if situation.is_in_reserve else self._spare_slots))
 
     def _minimum(self, status: TargetStatus, replacement: Replacement) -> int:
-        """Return one more than the minimum while a worker moves, until the new one has started up."""
-        minimum = status.target.min_machines_running
-        is_moving = minimum > 1 and status.workers > max(minimum, status.proven_running)
-        return minimum + (self.takes_over or (is_moving and not replacement.is_active))
+        """Return the minimum on live hosts; one more while a worker moves and the new one starts up."""
+        minimum = status.target.min_machines_running - self._silent.expected_back
+        is_moving = status.workers > max(minimum, status.proven_running) and not replacement.is_active
+        return minimum + 1 if minimum and (self.takes_over or is_moving) else minimum
 
     def plan(self, status: TargetStatus, replacement: Replacement, situation: Situation) -> Plan:
         target, wanted = self.local.target, self._wanted(situation)
-        minimum = 0 if situation.slots_to_move else self._minimum(status, replacement)
+        leaves_reserve_first = situation.slots_to_move and not tickets.machines_left(status)
+        minimum = 0 if leaves_reserve_first else self._minimum(status, replacement)
         if wanted and not (status.jobs_unproven or wanted.least or minimum or replacement.is_active):
             return Plan()  # most of hundreds of queues are like this, at every answer
         if wanted and situation.slots_to_move:
@@ -206,7 +208,8 @@ class LongRunningDemand(DemandSource):
             situation.can_start,
             minimum,
         )
-        return plan(census_of_space(status, replacement), wanted, limits, replacement)
+        census = census_of_space(status, replacement)
+        return plan(replace(census, leaving=census.leaving - self._silent.lost), wanted, limits, replacement)
 
     @property
     def _kind(self) -> DemandKind:
@@ -221,11 +224,16 @@ class LongRunningDemand(DemandSource):
             return self.local.queue.without_answer(status, now)
         planned = self.plan(status, replacement, Situation())
         missing = planned.slots_missing
-        demand = Demand(self._kind, unserved=missing, wanted=planned.start)
+        for_minimum = min(planned.start, self._for_minimum(status, replacement))
+        demand = Demand(
+            self._kind,
+            unserved=missing,
+            wanted=planned.start,
+            for_minimum=for_minimum,
+            lost=self._silent.lost,
+        )
         if self._answer:
             demand = self._with_answer(demand, status, self._answer)
-        if has_minimum:
-            demand = self._with_minimum(demand, status, replacement, now)
         if status.needs_probe:  # workers crash on most hosts, so one goes first
             return replace(status, demand=demand, available=status.available if missing else 0)
         if missing or status.jobs_unproven or demand.waiting:
@@ -240,28 +248,21 @@ class LongRunningDemand(DemandSource):
         return replace(
             demand,
             waiting=answer.waiting,
+            set_aside=self.need.set_aside,
+            stands_still=self.need.failed_tries > 0,
             spare=max(0, slots - kept) // each,
             spare_wanted=max(0, self._spare_slots - slots) // each if may_add_spares else 0,
             idle=idle,
             surely_idle=idle if self.idle.is_sure else 0,
         )
 
-    def _with_minimum(
-        self, demand: Demand, status: TargetStatus, replacement: Replacement, now: float
-    ) -> Demand:
-        """In a rollout, a replacement counts too: otherwise a worker of the minimum would have to vacate."""
-        beyond_caps = _missing_on_live_hosts(status) * (now >= self._below_minimum_since + SILENT_SECONDS)
-        wanted = max(demand.wanted, beyond_caps)
-        missing = status.target.min_machines_running + replacement.is_active - status.workers
-        return replace(
-            demand, wanted=wanted, for_minimum=max(0, min(wanted, missing)), beyond_caps=beyond_caps
-        )
-
-
-def _missing_on_live_hosts(status: TargetStatus) -> int:
-    """Return how many workers the minimum lacks, even with those that are leaving."""
-    live = status.machines_running + status.machines_starting - status.machines_silent
-    return max(0, status.target.min_machines_running - live)
+    def _for_minimum(self, status: TargetStatus, replacement: Replacement) -> int:
+        """Return how many workers it lacks. One more counts if a worker has to make way for it."""
+        if not (minimum := status.target.min_machines_running):
+            return 0
+        if replacement.is_active or self.takes_over is TakeOver.FROM_DOUBTED:
+            minimum += 1
+        return max(0, minimum - status.workers)
 
 
 def count_as_worker(machine: OwnMachine) -> None:

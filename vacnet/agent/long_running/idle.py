@@ -10,7 +10,7 @@ import math
 
 import msgspec
 
-from vacnet.agent.long_running.load import Reading
+from vacnet.agent.long_running.load import RETRY_SECONDS, Reading
 from vacnet.config.model import Target
 
 
@@ -20,17 +20,19 @@ class Idle(msgspec.Struct):
     is_wary: bool = False
     """Whether jobs had to wait because an idle worker had left. It lasts while jobs keep coming."""
     _last: Reading | None = None
+    _is_empty: bool = False
     _lost_at: float = -math.inf
     _used_at: float = -math.inf
 
     def note_loss(self, now: float) -> None:
         """Note that a worker has left although it was in use lately."""
-        if self._last and not self._last.answer.waiting:
+        if self._is_empty:
             self._lost_at = now
 
-    def read(self, target: Target, reading: Reading, needed: int) -> None:
-        """Follow a new answer, for which so many slots are needed."""
+    def read(self, target: Target, reading: Reading, needed: int, set_aside: int) -> None:
+        """Follow a new answer, for which so many slots are needed. Jobs that are set aside do not count."""
         answer, self._last = reading.answer, reading
+        self._is_empty = answer.waiting <= set_aside
         if answer.waiting or reading.held or answer.has_moved:
             self._used_at = answer.at
         has_regretted = needed > reading.slots and answer.at < self._lost_at + target.idle_seconds
@@ -38,7 +40,7 @@ class Idle(msgspec.Struct):
 
     def count(self, target: Target, workers: int) -> int:
         """Return how many of the workers seem to have no job, and are above the minimum."""
-        if self._last is None or self._last.answer.waiting:
+        if self._last is None or not self._is_empty:
             return 0
         return max(0, workers - max(self._last.held, target.min_machines_running))
 
@@ -52,13 +54,23 @@ class Idle(msgspec.Struct):
 class StartUp(msgspec.Struct):
     """The time from the start of a target's first worker, while jobs wait, until it takes one."""
 
-    seconds: float = math.inf
+    seconds: float | None = None
+    """None until that has been seen."""
     _began_at: float = math.inf
+
+    @property
+    def is_first(self) -> bool:
+        """Whether such a worker is starting now, and nothing says how long it will take."""
+        return self.seconds is None and self._began_at < math.inf
 
     def note_workers(self, before: int, after: int, waiting: int, now: float) -> None:
         if not (before and after):
             self._began_at = now if after and waiting else math.inf
 
-    def note_job(self, taken_at: float) -> None:
+    def read(self, target: Target, reading: Reading, taken_at: float) -> None:
+        """Follow a new answer. An image is pulled only once, and a bare count may hide taken jobs."""
         if taken_at > self._began_at:
-            self.seconds, self._began_at = taken_at - self._began_at, math.inf
+            most = RETRY_SECONDS if target.queue or reading.is_exact else target.fizzle_seconds
+            self.seconds, self._began_at = min(most, taken_at - self._began_at), math.inf
+        elif reading.is_creating:
+            self._began_at = max(self._began_at, reading.answer.at)

@@ -71,7 +71,8 @@ class Leaving(msgspec.Struct):
         target.rollout.irreplaceable = plan.irreplaceable
         if not plan.retires_old:
             target.rollout.retirement_held_at = self.now
-        kept = set() if target.space.replacement.is_active else {one.uuid for one in own_minimum(target)}
+        may_all_go = target.space.replacement.is_active or target.space.overflow  # the plan keeps enough
+        kept = set() if may_all_go else {one.uuid for one in own_minimum(target)}
         old = (one for one in workers if self._is_old(one, retires=plan.retires_old and one.uuid not in kept))
         return (
             list(self._over_host_cap(workers))

@@ -146,9 +146,8 @@ class Need(msgspec.Struct):
         if not (waiting and is_overdue and (self._untried or reading.runs_no_job)):
             return
         self.failed_tries, self._tried_at = self.failed_tries + 1, at
-        # Otherwise jobs may be taken unseen while more arrive, or the next worker still waits for room.
-        have_all_failed = reading.runs_no_job and reading.slots >= TRIES * target.slots_each
-        if self.failed_tries >= TRIES and (self._untried >= waiting or have_all_failed):
+        # Otherwise jobs may be taken unseen, while more arrive.
+        if self.failed_tries >= TRIES and (self._untried >= waiting or reading.runs_no_job):
             self.set_aside, self._stepped_at = reading.answer.waiting, at
         self._written_off, self._untried = self._written_off + self._untried, 0
 

@@ -1,7 +1,8 @@
 """Which workers make up `min_machines_running`, and when one of them moves to another host.
 
 The minimum is dealt out along a fixed order of hosts, one worker at a time. So all factories agree on whose
-workers stay, and those are on as many hosts as possible.
+workers stay, and those are on as many hosts as possible. To move one, another host *takes over*: it starts
+one more worker, and the old one is surplus once that has started up.
 """
 
 from __future__ import annotations
@@ -10,22 +11,29 @@ from collections import Counter
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
+from vacnet.agent.demand_source import TakeOver
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.decide import tickets
+from vacnet.api.rules import LACKS_ROOM
+from vacnet.decide import placement, tickets
 from vacnet.decide.host_order import Fitness
 from vacnet.decide.target_status import TargetReport
 
+FAILED_SECONDS = 6 * 3600.0
+"""A host on which a worker has failed takes over no sound one for so long."""
+
 
 def minimum_by_host(target: ScheduledTarget) -> Counter[str]:
-    """Return how many workers of each factory stay. Those in reserve should move to the site's own hosts."""
-    kept, left, space = Counter[str](), target.definition.min_machines_running, target.space
+    """Return how many workers of each factory stay. Doubted hosts come last, once all have started up."""
+    kept, left, status = Counter[str](), target.definition.min_machines_running, target.space.status
     if not left:
         return kept
-    own = (one for one in space.totals.reports.values() if one.live and not space.tier_of(one.factory))
-    workers = {one.factory: one.row.workers.count for one in sorted(own, key=_place) if one.row.workers}
-    while hosts := [factory for factory, count in workers.items() if kept[factory] < count][:left]:
-        kept.update(hosts)
-        left -= len(hosts)
+    reports = sorted((one for one in target.space.totals.reports.values() if one.live), key=_place)
+    fit = [one for one in reports if not one.row.doubted or status.proven_running < status.workers]
+    for hosts in (fit, reports):
+        workers = {one.factory: one.row.workers.count for one in hosts if one.row.workers}
+        while dealt := [factory for factory, count in workers.items() if kept[factory] < count][:left]:
+            kept.update(dealt)
+            left -= len(dealt)
     return kept
 
 
@@ -45,16 +53,37 @@ def own_minimum(target: ScheduledTarget) -> list[OwnMachine]:
 def review_take_over(target: ScheduledTarget, capacity: Capacity, now: float) -> bool:
     """Tell the target's demand whether this host wants one more worker; return whether that is a change."""
     source = target.space.source
-    before, source.takes_over = source.takes_over, _should_take_over(target, capacity, now)
+    before, source.takes_over = source.takes_over, _take_over(target, capacity, now)
     return source.takes_over != before
 
 
-def _should_take_over(target: ScheduledTarget, capacity: Capacity, now: float) -> bool:
-    """Return whether this host should start a worker, because another has several of the minimum."""
-    status, minimum = target.space.status, target.definition.min_machines_running
-    if not 1 < minimum <= status.workers <= status.proven_running or target.space.replacement.is_active:
-        return False
-    if target.local.unfinished() or target.local.fitness is not Fitness.FIT:
-        return False
-    is_crowded = max(minimum_by_host(target).values(), default=0) > 1
-    return is_crowded and StartCheck(target, capacity, now).first_unmet() is None
+def _take_over(target: ScheduledTarget, capacity: Capacity, now: float) -> TakeOver | None:
+    """Return why this host should start a worker that replaces one of the minimum on another host."""
+    space, local, status = target.space, target.local, target.space.status
+    if not 0 < local.target.min_machines_running == status.workers <= status.proven_running:
+        return None
+    has_failed = local.error_at is not None and now < local.error_at + FAILED_SECONDS
+    if has_failed or local.fitness is not Fitness.FIT or space.replacement.is_active:
+        return None
+    kept, unmet = minimum_by_host(target), StartCheck(target, capacity, now).first_unmet()
+    if any(space.totals.reports[factory].row.doubted for factory in kept):
+        return TakeOver.FROM_DOUBTED if unmet is None or unmet in LACKS_ROOM else None
+    is_crowded = max(kept.values(), default=0) > 1
+    return TakeOver.FROM_CROWDED if is_crowded and unmet is None and not local.unfinished() else None
+
+
+def move_out_of_the_way(taker: ScheduledTarget, capacity: Capacity, now: float) -> None:
+    """Let another host take over a minimum that keeps a target out. Only one host at a time does so."""
+    if fits_beside_minimums(taker, capacity) or not capacity.processors_possible(taker):
+        return
+    possible = {one.factory for one in taker.space.others() if one.live and one.row.processors_possible}
+    for target in (one for one in capacity.occupants() if one is not taker and own_minimum(one)):
+        others = possible & minimum_by_host(target).keys()
+        if all(tickets.lot(taker.claim.factory) < tickets.lot(factory) for factory in others):
+            target.local.self_check.doubt(now)
+
+
+def fits_beside_minimums(taker: ScheduledTarget, capacity: Capacity) -> bool:
+    """Return whether a machine would fit here if all others left that ever do."""
+    kept = (machine.allocation for one in capacity.occupants() for machine in own_minimum(one))
+    return placement.fits(taker.definition, placement.without(capacity.whole(), kept)) > 0

@@ -102,7 +102,7 @@ def plan(census: Census, wanted: Wanted | None, limits: Limits, rollout: Replace
     # A worker that is leaving still counts towards the cap, because it still has its connections.
     below_cap = (limits.workers or math.inf) - census.workers - census.leaving
     irreplaceable = _irreplaceable(census, limits, rollout)
-    wanted = wanted and _with_minimum(wanted, census, limits.minimum)
+    wanted = wanted and _keeping_minimum(wanted, census, limits.minimum)
     missing = _slots_missing(census, wanted, limits, rollout, irreplaceable)
     missing = max(missing, (limits.minimum - census.workers) * limits.slots_each)
     leave, vacate, has_shrunk = over_cap(census, cap, rollout), NOBODY, False
@@ -127,7 +127,7 @@ def plan(census: Census, wanted: Wanted | None, limits: Limits, rollout: Replace
     )
 
 
-def _with_minimum(wanted: Wanted, census: Census, minimum: int) -> Wanted:
+def _keeping_minimum(wanted: Wanted, census: Census, minimum: int) -> Wanted:
     """Return the need with the slots of so many workers, if they are of the present average size."""
     slots = math.ceil(minimum * census.slots / census.workers) if census.workers else 0
     return Wanted(wanted.least, max(wanted.most, slots))

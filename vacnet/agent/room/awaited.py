@@ -32,6 +32,8 @@ class AwaitedRoom(msgspec.Struct):
     last_asked_at: float = -math.inf
     is_guess: bool = False
     """Whether some of the machines were asked because they seemed idle."""
+    is_firm: bool = False
+    """Whether it is kept whatever the shares say, which for other resources fall as room comes free."""
     _others: dict[str, tuple[int, float]] = msgspec.field(default_factory=dict)
     """The processors that other factories await, and since when."""
 
@@ -41,7 +43,7 @@ class AwaitedRoom(msgspec.Struct):
 
     def try_again(self, at: float) -> None:
         self.has_turn, self.processors, self.asked_at, self.due = False, 0, None, at
-        self.is_guess = False
+        self.is_guess = self.is_firm = False
 
     def note_asked(self, now: float, until: float, *, is_guess: bool) -> None:
         """Await the room of machines that were just asked. After earlier requests, the time doubles."""

@@ -32,6 +32,8 @@ from vacnet.decide.rule_version import Rules
 
 GUESS_SECONDS = 5.0
 """A worker that seemed idle has a job after all if it has not left within this time."""
+FIRST_START_SECONDS = 600.0
+"""A slice lasts up to so long for the first job of a target whose start-up time is not known."""
 OVERDUE_SECONDS = 30.0
 """A taker whose turn is this late also gets the room of targets that are within their shares."""
 
@@ -76,8 +78,8 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
     # --- what the taker is due --------------------------------------------------------------------------
 
     @cached_property
-    def is_starved(self) -> bool:
-        """Whether it has no machine, and takes turns if need be. Pilots do so only with workers."""
+    def takes_turns(self) -> bool:
+        """Whether it has no machine, and gets a turn if need be. Pilots get one only from workers."""
         if not (self.taker.starvation.is_starved and self.rules.shares_resources):
             return False
         has_workers = any(one.has_long_running for one in self.check.capacity.occupants())
@@ -85,18 +87,18 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
 
     @property
     def is_urgent(self) -> bool:
-        return self.is_starved or self.taker.demand.for_minimum > 0
+        return self.takes_turns or self.taker.demand.for_minimum > 0
 
     @cached_property
     def _short_of_share(self) -> int:
         standing = self.standings.of(self.resource)[self.taker.name]
-        has_none = self.rules.knows_demand and (self.is_starved or standing.has <= ROUNDING)
+        has_none = self.rules.knows_demand and (self.takes_turns or standing.has <= ROUNDING)
         return max(standing.machines_short, int(has_none and standing.fair > ROUNDING))
 
     @property
     def machines_due(self) -> int:
         """For how many of its machines working ones may have to leave."""
-        return max(self._short_of_share, self.taker.demand.for_minimum, int(self.is_starved))
+        return max(self._short_of_share, self.taker.demand.for_minimum, int(self.takes_turns))
 
     def set_times(self) -> None:
         """Tell a taker without a machine how long it has to wait for its turn."""
@@ -188,7 +190,7 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
         choice.add([*self.spare, *(pair for pair in idle if pair not in self.spare)])
         choice.by_share(min(needed, self._short_of_share))
         choice.for_minimum(min(needed, self.taker.demand.for_minimum))
-        has_turn = needed > 0 and self.is_starved and now >= self.taker.starvation.rest_until
+        has_turn = needed > 0 and self.takes_turns and now >= self.taker.starvation.rest_until
         is_slice = has_turn and choice.by_turns()
         count = choice.drop_useless(wanted)
         if not (count and (choice.chosen or leaving)):
@@ -260,7 +262,7 @@ class _Choice(msgspec.Struct):
         standings, work = givers.standings.of(resource), givers.standings.work_of(machine, resource)
         soon = copy(standings[taker.name])
         elsewhere = taker.status.processors_awaited / taker.definition.min_processors
-        soon.has = (0.0 if givers.is_starved else soon.has) + (elsewhere + coming) * soon.size
+        soon.has = (0.0 if givers.takes_turns else soon.has) + (elsewhere + coming) * soon.size
         group = [standings[one.name] for one in givers.standings.groups[giver.group]]
         is_same_group = taker.group == giver.group
         if rules.knows_demand and left.is_beyond_own(work, soon):
@@ -293,7 +295,8 @@ class _Choice(msgspec.Struct):
             return math.inf
         party, turns = givers.standings.party(giver, resource), givers.standings.round_of(givers.resource)
         overdue_at = taker.starvation.waits_from + max(turns.longest_rest, turns.longest_wait)
-        earliest = machine.created_at + party.shortest_slice
+        first_start = FIRST_START_SECONDS if giver.space.source.may_be_starting else 0.0
+        earliest = machine.created_at + max(party.shortest_slice, first_start)
         if givers.standings.of(resource)[giver.name].surplus <= ROUNDING:
             return max(earliest, overdue_at + OVERDUE_SECONDS)  # small machines may block a large one
         return max(earliest, min(overdue_at, machine.created_at + turns.slice_of(party)))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from functools import partial
+from functools import cached_property, partial
 from random import Random
 
 import msgspec
@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.claims import RoomDemand
 from vacnet.agent.constraints import StartCheck
+from vacnet.agent.long_running.minimum import fits_beside_minimums
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.room.standing import ROUNDING, Standings
 from vacnet.api.rules import LACKS_ROOM, Rule
@@ -30,7 +31,7 @@ GAP_SECONDS_MAX = 4 * 3600.0
 """A target that has found no work for so long is no longer expected back soon."""
 
 
-class KeepRoom(msgspec.Struct, frozen=True):
+class KeepRoom(msgspec.Struct, frozen=True, dict=True):
     """One look at the large targets of a host."""
 
     capacity: Capacity
@@ -44,6 +45,9 @@ class KeepRoom(msgspec.Struct, frozen=True):
 
     def review(self, target: ScheduledTarget) -> None:
         """Move the room that this host keeps for a target one step on, before others claim what is left."""
+        if target.space.is_dormant:
+            target.reservation.withdraw()
+            return
         check = StartCheck(target, self.capacity, self.now)
         unmet = check.first_unmet()
         if unmet is None or (unmet in LACKS_ROOM and unmet is not Rule.FIT_NEVER):
@@ -54,11 +58,15 @@ class KeepRoom(msgspec.Struct, frozen=True):
         else:
             target.reservation.withdraw()
 
+    @cached_property
+    def _standings(self) -> Standings:
+        weight = self.capacity.host.settings.weight
+        return Standings(self.capacity.targets, self.space_capacity, weight, self.members.rules)
+
     def quota(self, target: ScheduledTarget) -> Quota:
         """Return how many machines of a target the whole space may keep room for."""
         status, settings = target.space.status, self.capacity.host.settings
         startable = placement.startable(status, self.space_processors, settings.factory)
-        standings = Standings(self.capacity.targets, self.space_capacity, settings.weight, self.members.rules)
         quota = Quota(
             target=target.name,
             contenders=tuple(
@@ -69,23 +77,23 @@ class KeepRoom(msgspec.Struct, frozen=True):
             capacity=self.space_capacity,
             size=target.definition.min_processors * settings.weight,
             startable=startable or int(self._keeps_place(target)),
-            left=min(placement.allowed_by_limits(status), self._allowed_by_others(target, standings)),
+            left=min(placement.allowed_by_limits(status), self._allowed_by_others(target)),
             rounds_down=rounds_down(target.share_factor, self.now - (status.proof_started_at or -math.inf)),
         )
         if not status.has_known_jobs:
             return quota
-        standing = standings.of(Resource.PROCESSORS)[target.name]
+        standing = self._standings.of(Resource.PROCESSORS)[target.name]
         lack = -standing.surplus - status.processors_awaited * settings.weight
         return replace(quota, unused=max(0.0, round(lack - quota.deficit, 6)))
 
-    def _allowed_by_others(self, target: ScheduledTarget, standings: Standings) -> int:
-        """Return for how many machines its turn, and its share of memory, disk or GPUs, allow room."""
-        if self.now < target.starvation.rest_until:
+    def _allowed_by_others(self, target: ScheduledTarget) -> int:
+        """Return for how many machines its turn, the minimums and its share of other resources allow room."""
+        if self.now < target.starvation.rest_until or not fits_beside_minimums(target, self.capacity):
             return 0
-        resource = standings.scarcest(target, self.capacity.free(self.now, except_target=target.name))
+        resource = self._standings.scarcest(target, self.capacity.free(self.now, except_target=target.name))
         if resource is Resource.PROCESSORS:
             return NO_CAP
-        standing = standings.of(resource)[target.name]
+        standing = self._standings.of(resource)[target.name]
         return max(math.ceil(-standing.surplus / standing.size - ROUNDING), int(standing.has <= ROUNDING))
 
     def _keeps_place(self, target: ScheduledTarget) -> bool:

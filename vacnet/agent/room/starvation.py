@@ -37,7 +37,8 @@ class Starvation(msgspec.Struct):
         """Follow the target's status. Workers that were asked to leave take no jobs, and do not count."""
         demand, machines = status.demand, status.machines_running + status.machines_starting
         has_machine = (status.workers if status.target.is_long_running else machines) > 0
-        has_jobs = demand.waiting > status.jobs_set_aside if demand.is_known else may_have_work
+        set_aside = max(status.jobs_set_aside, demand.set_aside)
+        has_jobs = demand.waiting > set_aside if demand.is_known else may_have_work
         if has_machine or not has_jobs:
             self.since, self.waits_from, self.rest_until = math.inf, math.inf, -math.inf
         elif not self.is_starved:

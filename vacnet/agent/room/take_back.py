@@ -21,11 +21,13 @@ from vacnet.agent import spares
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import AskToLeave, StopMachine
+from vacnet.agent.long_running.minimum import move_out_of_the_way
 from vacnet.agent.room.givers import GUESS_SECONDS, Givers, Leavers
 from vacnet.agent.room.standing import Standings
 from vacnet.api.rules import LACKS_ROOM
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.resources import Resource
 from vacnet.decide.rule_version import Rules
 from vacnet.gossip.rows import TICKETS
 from vacnet.outcomes import SPARE_NOT_NEEDED
@@ -64,9 +66,11 @@ class TakeBack(msgspec.Struct, dict=True):
             return
         check = StartCheck(target, self.capacity, self.now)
         givers = Givers(check, self.standings, self._with_unused, self.rules)
-        if target.starvation.is_starved:
+        if givers.takes_turns:
             givers.set_times()
         short = max(givers.machines_due, self._for_unused(target, givers))
+        if room.is_firm:
+            short = max(short, spares.startable(target, self.space_processors))
         if short <= 0 or check.first_unmet() not in {None, *LACKS_ROOM}:
             room.reset()
             return
@@ -91,10 +95,12 @@ class TakeBack(msgspec.Struct, dict=True):
         leavers = self._choose(target, givers, short, only_idle=is_resting)
         processors = leavers.room_for * target.definition.min_processors
         if not processors:
+            if givers.takes_turns and self._needed(target, short, math.inf) > 0:
+                move_out_of_the_way(target, self.capacity, now)
             at = (now // RETRY_SECONDS + 1) * RETRY_SECONDS
             room.try_again(at if givers.is_urgent else now + placement.SPREAD_SECONDS_MAX)
         elif room.processors:
-            room.processors = processors
+            room.processors, room.is_firm = processors, givers.resource is not Resource.PROCESSORS
             yield from self._ask(target, leavers)
         elif room.has_turn:
             room.processors, room.due = processors, now + target.definition.claim_wait_seconds
