@@ -16,6 +16,7 @@ COMMAND = "command = 'worker'\n"
 IMAGE = "root_image = 'docker://shop:1'\n"
 VM = "machine_model = 'vm'\nroot_image = 'https://images.example.org/disk'\n"
 COUNT = "queue = { kind = 'celery', url = 'redis://broker' }\n"
+MINIMUM = "min_machines_running = 2\n"
 
 
 def target(lines):
@@ -104,12 +105,24 @@ CONTRADICTIONS = {
     "target.idle-needs-count": f"{COMMAND}idle_seconds = 60",
     "target.idle-on-vm": f"{VM}{COUNT}idle_seconds = 60",
     "target.idle-and-find-work": f"{COMMAND}{COUNT}find_work_seconds = 60",
+    "target.minimum-not-long-running": f"{COMMAND}{MINIMUM}idle_seconds = 0",
+    "target.max-below-min": f"{COMMAND}{MINIMUM}max_machines_running = 1",
 }
 
 
 @pytest.mark.parametrize("code", CONTRADICTIONS)
 def test_options_that_contradict_each_other_are_refused(code):
     assert refusal(CONTRADICTIONS[code]).code == code
+
+
+def test_virtual_machines_cannot_have_a_minimum():
+    assert refusal(VM + MINIMUM).code == "target.minimum-not-long-running"
+
+
+def test_the_caps_must_have_room_for_the_minimum():
+    large = f"{COMMAND}{MINIMUM}min_processors = 4\nmax_machines_running = 2\n"
+    assert target(f"{large}max_processors_running = 8").min_machines_running == 2
+    assert refusal(f"{large}max_processors_running = 7").code == "target.max-below-min"
 
 
 # --- the queue --------------------------------------------------------------------------------------
@@ -162,11 +175,14 @@ def test_the_secrets_of_a_queue_are_those_written_in_it(keys, secrets):
         (f"{IMAGE}work_command = '/bin/count'", 120),
         (f"{COMMAND}{COUNT}idle_seconds = 0", 0),
         (COMMAND, 0),
+        (COMMAND + MINIMUM, 120),
         (f"{IMAGE}{COUNT}user_data = 'run.sh'", 0),
         (f"{IMAGE}{COUNT}container_command = '/init'", 0),
     ],
 )
-def test_workers_stay_by_default_only_with_a_count_and_a_program_that_runs_as_it_is(lines, seconds):
+def test_workers_stay_by_default_only_with_a_count_or_minimum_and_a_program_that_runs_as_it_is(
+    lines, seconds
+):
     assert target(lines).idle_seconds == seconds
 
 
@@ -206,6 +222,11 @@ def test_a_pipe_cannot_set_these_options():
     queue = {"kind": "rq", "url": "redis://broker"}
     (shop,) = test_pipe.read({**test_pipe.ENTRY, **OF_THE_SITE, "queue": queue}).targets
     assert options_set(shop) == []
+
+
+def test_a_pipe_cannot_set_a_minimum():
+    (shop,) = test_pipe.read({**test_pipe.ENTRY, "min_machines_running": 1}).targets
+    assert shop.min_machines_running == 0
 
 
 def test_these_options_in_defaults_do_not_reach_a_pipes_target():
