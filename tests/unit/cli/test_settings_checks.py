@@ -136,6 +136,11 @@ def test_a_target_with_counted_jobs_and_no_share_gets_a_warning(check, share, is
     wording.check([one["message"] for one in problems])
 
 
+def test_a_minimum_without_a_share_gets_a_warning(check):
+    problems = check(f'{PROCESS}[targets.shop]\ncommand = "/bin/true"\nmin_machines_running = 1\n')
+    assert [one["code"] for one in problems] == ["target.no-share"]
+
+
 def test_a_target_that_is_too_large_for_this_host(check):
     room = '[factory]\nprocessors = 4\nmemory = ""\nmemory_per_processor = "1 GiB"\n'
     target = '[targets.{}]\nmachine_model = "process"\nuser_data = "https://example.org/x"\n{}\n'

@@ -107,6 +107,7 @@ def test_the_effect_of_a_queue_that_does_not_answer_depends_on_whether_workers_s
         ("dramatiq", "", "", True),
         ("celery", ", management_url = 'http://127.0.0.1:1'", "", False),
         ("celery", "", "spare_machines = 1", False),
+        ("celery", "", "min_machines_running = 1", False),
         ("rabbitmq", ", name = 'jobs'", "", False),
     ],
 )

@@ -82,10 +82,11 @@ async def _check_worker(target: Target, queue: Queue) -> list[Found]:
 def _check_delayed_jobs(target: Target, queue: Queue) -> Iterator[Problem]:
     """AMQP tells neither what a worker holds, nor the type of a queue."""
     holds_jobs = queue.kind in {QueueKind.CELERY, QueueKind.DRAMATIQ} and queue.is_on_rabbitmq
-    if holds_jobs and target.is_long_running and not (queue.management_url or target.spare_machines):
+    keeps_worker = target.min_machines_running or target.spare_machines
+    if holds_jobs and target.is_long_running and not (queue.management_url or keeps_worker):
         text = (
             "a worker that holds a delayed job or a retry looks idle, and is restarted again and again; "
             "a quorum queue drops the job after 20 restarts"
         )
-        remedy = 'add management_url = "http://HOST:15672" to `queue`, or set spare_machines = 1'
+        remedy = 'add management_url = "http://HOST:15672" to `queue`, or set min_machines_running = 1'
         yield Problem("queue.no-management", text, remedy)

@@ -23,6 +23,7 @@ from vacnet.cli.checks.programs import check_program
 from vacnet.cli.checks.project import project_problems
 from vacnet.cli.checks.queues import QueueChecks
 from vacnet.cli.checks.reserve import check_reserve
+from vacnet.cli.checks.schedulers import check_schedulers
 from vacnet.cli.checks.secrets import check_secrets
 from vacnet.cli.checks.services import check_services
 from vacnet.cli.checks.shares import check_shares
@@ -452,6 +453,7 @@ _CHECKS: _Checks = (
     _check_accounting,
     check_reserve,
     check_shares,
+    check_schedulers,
     _check_pipes,
     lambda settings: _check_sources(settings.targets, settings),
     _user_data,

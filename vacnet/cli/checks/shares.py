@@ -17,7 +17,7 @@ NO_SHARE = Problem(
 
 
 def check_shares(settings: Settings) -> Iterator[FileProblem]:
-    """Warn only of targets that count their jobs: as in Vac, a pilot's target is turned off this way."""
+    """Warn only of targets with a count or a minimum: as in Vac, a pilot's target is turned off this way."""
     for target in settings.targets:
-        if target.has_count and "target_share" not in target.places:
+        if (target.has_count or target.min_machines_running) and "target_share" not in target.places:
             yield at_target(target, "", NO_SHARE)
