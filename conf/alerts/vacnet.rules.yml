@@ -113,14 +113,14 @@ groups:
             only if that command tells you to.
       - alert: VacnetJobsDoNotStart
         expr: >-
-            max by (space, about) (vacnet_problems{about=~"untaken|waiting"} * on (job, instance) group_left
-            (space) vacnet_build_info) > 0
+            max by (space, about) (vacnet_problems{about=~"untaken|waiting|starved|minimum"} * on (job,
+            instance) group_left (space) vacnet_build_info) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: >-
-            jobs are waiting but do not start (condition: {{ $labels.about }})
+            jobs do not start, or workers are missing (condition: {{ $labels.about }})
           runbook: >-
             `vacnet health --space` on any host shows which target is affected, and what to do.
       - alert: VacnetMachinesFail

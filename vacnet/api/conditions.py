@@ -51,6 +51,8 @@ class Topic(enum.StrEnum):
     STOP_SIGNAL = "stop-signal"
     OOM_KILLS = "oom-kills"
     WAITING = "waiting"
+    STARVED = "starved"
+    MINIMUM = "minimum"
     PROLOGS = "prologs"
     EPILOGS = "epilogs"
     HEALTH = "health-command"
@@ -162,6 +164,8 @@ UNTAKEN_SECONDS = 60.0
 DRIFT_SECONDS = 60.0
 """If no further host gets a change in this time, it is no longer on its way."""
 WAITING_SECONDS = 300.0
+MINIMUM_SECONDS = 120.0
+"""Long enough to replace a worker whose host has failed."""
 RECOVERY_SECONDS = 60.0
 """How long a target must work before its warning ends, so that the warning does not come and go."""
 UNPROVEN_RECOVERY_SECONDS = 600.0
@@ -303,6 +307,19 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
             f"{duration_in_words(WAITING_SECONDS)} (plus `fizzle_seconds` while a machine may be booting). "
             "Holds and the target's own limits do not cause this warning"
         ),
+    ),
+    Topic.STARVED: ConditionKind(
+        Status.WARNING,
+        "a target of long-running workers has waiting jobs, but no worker; the warning begins after "
+        f"{duration_in_words(WAITING_SECONDS)}, plus the longest wait for its turn if targets take turns. "
+        "Holds, and problems of the target that another condition reports, do not cause this warning",
+    ),
+    Topic.MINIMUM: ConditionKind(
+        Status.WARNING,
+        "a target has fewer workers than `min_machines_running`; the warning begins after "
+        f"{duration_in_words(MINIMUM_SECONDS)} plus `fizzle_seconds`, and ends when the new workers have "
+        "started up. Holds, and problems of the target that another condition reports, do not cause this "
+        "warning",
     ),
     Topic.IDLE: ConditionKind(
         Status.WARNING,

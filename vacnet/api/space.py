@@ -11,6 +11,7 @@ import enum
 import msgspec
 
 from vacnet.api.past_share import PastShare
+from vacnet.api.shortage import Minimum, Shortage
 from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS
 from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem
@@ -135,6 +136,11 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     """Null unless machines are being replaced."""
     stays: bool = False
     """Whether its machines are long-running workers, which exit on a signal. Always false with `--peer`."""
+    minimum: Minimum | None = None
+    """Null without `min_machines_running`, and with `--peer`."""
+    shortage: Shortage | None = None
+    """What this host lacks, if the target needs a machine for its counted jobs or its minimum, and no host
+    has room. Otherwise null, and with `--peer`."""
 
     @property
     def is_held_in_space(self) -> bool:

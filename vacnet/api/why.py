@@ -9,6 +9,7 @@ import msgspec
 
 from vacnet.api.past_share import PastShare
 from vacnet.api.rules import Reason
+from vacnet.api.shortage import Minimum, Shortage
 from vacnet.api.space import RolloutState
 from vacnet.decide.shares import Choice, Quota
 from vacnet.quantities import duration, plural
@@ -88,6 +89,8 @@ class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):
     """How long the last long-running worker is currently kept when there are no jobs."""
     names: tuple[str, ...] = ()
     """The queues that are counted, as `name` in the target's `queue` is written."""
+    min_machines_running: int = 0
+    """The target's `min_machines_running` setting."""
 
 
 class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -229,6 +232,10 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """The target's recent use of the space. Null without `share_half_life_days`."""
     rollout: RolloutState | None = None
     """Null unless machines are being replaced."""
+    minimum: Minimum | None = None
+    """Null without `min_machines_running`."""
+    shortage: Shortage | None = None
+    """Null unless machines on this host take the room that the target needs."""
 
 
 def describe_queue(queue: QueueFacts) -> str:
@@ -266,8 +273,9 @@ def _describe_count(queue: QueueFacts, ago: str) -> str:
     if queue.set_aside:
         words += f"; machines could not take {queue.set_aside} of them"
     if queue.slots:
-        words += f"; workers can run {plural(queue.slots, 'job')} at once, "
-        words += f"and the last worker exits after {duration(queue.idle_seconds)} without jobs"
+        words += f"; workers can run {plural(queue.slots, 'job')} at once"
+    if queue.slots and not queue.min_machines_running:
+        words += f", and the last worker exits after {duration(queue.idle_seconds)} without jobs"
     if queue.spare_machines:
         words += f"; {queue.spare} of {plural(queue.spare_machines, 'spare machine')}"
         words += ", because its share allows no more" if queue.is_at_share else ""

@@ -206,15 +206,33 @@ def now_cell(target: TargetState) -> Cell:
         return Cell(
             (Span(why, Tone.STRONG if why == NO_WORK else Tone.BAD), Span(endings.get(target.state, "")))
         )
+    if lack := _lack(target):
+        return lack
     text = STATES.get(target.state, model.clean(target.state))
     if target.state == WindowState.OPEN and not target.machines_running + target.machines_starting:
         text = "no machines"
     if target.spare and target.state in {WindowState.OPEN, WindowState.EMPTY}:
         is_idle = target.spare >= target.machines_running + target.machines_starting
         text = f"{target.spare} spare" if is_idle else f"{text}, {target.spare} spare"
+    if target.shortage:
+        text = f"{text}, short of {model.clean(target.shortage.noun)}"
     if target.rollout and target.rollout.outdated:
         text = f"{text}, {target.rollout.outdated} outdated"
     return cell(f"{text}, held here" if target.held_here else text)
+
+
+def _lack(target: TargetState) -> Cell | None:
+    """Return why a target has no machine although it needs one, or that its minimum is not met."""
+    minimum, shortage = target.minimum, target.shortage
+    if target.held_here or target.state in {Unscheduled.HELD, Unscheduled.NO_SHARE}:
+        return None
+    if minimum and minimum.missing:
+        return cell(f"below minimum: {minimum.workers - minimum.missing} of {minimum.workers}", Tone.STRONG)
+    if shortage is None or target.machines_running + target.machines_starting:
+        return None
+    if shortage.turn_in is not None:
+        return cell(f"its turn within {duration(shortage.turn_in)}", Tone.STRONG)
+    return cell(model.clean(f"{shortage.noun} taken by {shortage.holders[0].target}"), Tone.STRONG)
 
 
 def own_note(state: SpaceState) -> str:

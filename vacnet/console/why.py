@@ -39,6 +39,10 @@ TICKETS_SHOWN = 4
 CANDIDATES_SHOWN = 3
 FACTORIES_SHOWN = 20
 NO_COUNT = "not used for this target, because it has no queue or work_command"
+NO_NEED = {
+    Rule.QUEUE_EMPTY: "no job is known to be waiting",
+    Rule.MINIMUM_MET: "it has no queue, and needs no more workers",
+}
 
 
 def proof(why: Why, width: int) -> str:
@@ -69,6 +73,7 @@ def proof_steps(why: Why, width: int, *, plain: bool = False) -> list[tuple[str,
         ("Here", _here(why, plain=plain)),
         ("Hold", _hold(why)),
         ("Queue", [model.clean(describe_queue(why.queue))] if why.queue else []),
+        ("Minimum", _minimum(why)),
         ("Reserve", _reserve(why)),
         ("Rollout", [str(why.rollout or "")]),
         ("Window", _window(why)),
@@ -87,10 +92,8 @@ def proof_steps(why: Why, width: int, *, plain: bool = False) -> list[tuple[str,
 
 def _here(why: Why, *, plain: bool) -> list[str]:
     lines = [f"{model.clean(veto.words)} ({veto.rule})" for veto in why.vetoes]
-    if waits_without_room(why):
-        lines.append(
-            _back_off(why) if why.window.state == WindowState.BACK_OFF else "no job is known to be waiting"
-        )
+    if rule_before := rule_before_room(why):
+        lines.append(NO_NEED.get(rule_before) or _back_off(why))
     # After the vetoes, `host.veto` would only repeat them.
     if why.reason is not None and not (lines and why.reason.rule == Rule.HOST_VETO):
         rule = "" if plain and why.reason.rule in FOR_PILOTS else f" ({why.reason.rule})"
@@ -111,10 +114,26 @@ def _back_off(why: Why) -> str:
     return f"back-off ends in {duration(why.window.ends_in)}"
 
 
-def waits_without_room(why: Why) -> bool:
-    """Return whether the target lacks room here but also has no work, so that more room would not help."""
-    lacks_room = why.reason is not None and why.reason.rule in LACKS_ROOM
-    return lacks_room and why.window.state in {WindowState.BACK_OFF, WindowState.EMPTY} and not why.vetoes
+def rule_before_room(why: Why) -> Rule | None:
+    """Return why more room would not help, if the target lacks room here but also needs no machine."""
+    if why.vetoes or why.reason is None or why.reason.rule not in LACKS_ROOM:
+        return None
+    if why.window.state == WindowState.BACK_OFF:
+        return Rule.WINDOW_BACK_OFF
+    if why.window.state == WindowState.EMPTY:
+        return Rule.QUEUE_EMPTY
+    if why.minimum is None or why.minimum.missing or why.rollout:
+        return None
+    if why.queue is None:
+        return Rule.MINIMUM_MET
+    return Rule.QUEUE_EMPTY if why.queue.waiting == 0 else None
+
+
+def _minimum(why: Why) -> list[str]:
+    if why.minimum is None:
+        return []
+    missing = f"{why.minimum.missing} missing" if why.minimum.missing else "met"
+    return [f"{plural(why.minimum.workers, 'worker')} in the space (min_machines_running): {missing}"]
 
 
 def _reserve(why: Why) -> list[str]:

@@ -13,16 +13,22 @@ from vacnet.api.answers import Machines, SpaceState
 from vacnet.api.client import ClientError
 from vacnet.api.conditions import HostCondition, Topic
 from vacnet.api.processors import of_whole_space, processors_of
-from vacnet.api.rules import HOST_IN_USE, NO_START, Rule, advice_for
+from vacnet.api.rules import HOST_IN_USE, LACKS_ROOM, NO_START, Rule, advice_for
 from vacnet.api.space import MachineState, TargetState
 from vacnet.api.why import FactoryCounts, Why
 from vacnet.console import model
 from vacnet.console.host_names import as_ranges
 from vacnet.console.machines import shown_message
 from vacnet.console.targets import FAILS, UNTAKEN, hindrance
-from vacnet.console.why import as_page, proof_steps, waits_without_room
-from vacnet.console.why_room import holder_lines, room_remedy, taking_back_lines
-from vacnet.decide.backoff import WindowState
+from vacnet.console.why import as_page, proof_steps, rule_before_room
+from vacnet.console.why_room import (
+    has_long_running,
+    holder_lines,
+    room_remedy,
+    share_of_resource,
+    taking_back_lines,
+)
+from vacnet.decide.resources import Resource
 from vacnet.outcomes import Kind
 from vacnet.quantities import duration, plural
 
@@ -76,12 +82,10 @@ def answer(
     `last` is what `last_bad_machine` has found, and `output` has the last lines of a bad machine here.
     """
     rules = [reason.rule for reason in (*why.vetoes, why.reason) if reason is not None] or [""]
-    if waits_without_room(why):
-        rules.insert(
-            0, Rule.WINDOW_BACK_OFF if why.window.state == WindowState.BACK_OFF else Rule.QUEUE_EMPTY
-        )
+    if rule_before := rule_before_room(why):
+        rules.insert(0, rule_before)
     target = next((one for one in of_whole_space(space) if one.name == why.target), None) if space else None
-    has_share, standing = _standing(target, space) if space and target else (False, "")
+    has_share, standing = _standing(target, space, why) if space and target else (False, "")
     there = f" --factory {why.factory}" if space is not None and space.factory != why.factory else ""
     proof = dict(proof_steps(why, width, plain=bool(target and target.stays)))
     facts: list[tuple[str, Sequence[str]]] = [("Here", proof["Here"])]
@@ -90,16 +94,20 @@ def answer(
         facts[:0] = [("Last", [_last_end(target, last, space.time)]), ("Output", output)]
     elif space and has_share and rules[0] in HOST_IN_USE:
         head, remedies = f"{why.target} has its share: {standing}", []
-        facts = [("Next", [_next_start(why, rules[0], space.time, first_end)]), ("Output", output)]
+        next_start = _next_start(why, rules[0], space.time, first_end)
+        room = holder_lines(why) if why.shortage and not _counts_processors(why) else []
+        facts = [("Next", [next_start]), ("Output", output), ("Room", room)]
     else:
         head, remedies = f"{why.target} on {why.factory}: {_verdict(why, rules[0])}", _remedies(why, rules)
-        room = [*holder_lines(why), *taking_back_lines(why)] if not why.vetoes else []
+        is_about_room = not why.vetoes and not (rule_before and why.minimum)
+        room = [*holder_lines(why), *taking_back_lines(why)] if is_about_room else []
         facts += [("Output", output), ("Room", room), ("Has", [standing])]
         remedies = [f"on {why.factory}:", *remedies] if remedies and there else remedies
     steps = [
         *facts,
         ("Past", proof["Past"][:1]),
         ("Queue", proof["Queue"]),
+        ("Minimum", proof["Minimum"]),
         ("Reserve", proof["Reserve"]),
         ("Rollout", proof["Rollout"]),
         ("Space", [f"{_machines(why.has)}{_able_factories(why.has)}"]),
@@ -165,21 +173,34 @@ def _failure_remedies(target: TargetState, why: Why, last: MachineState | None) 
     return [look if last or target.last_factory else "", *then]
 
 
-def _standing(target: TargetState, space: SpaceState) -> tuple[bool, str]:
+def _standing(target: TargetState, space: SpaceState, why: Why) -> tuple[bool, str]:
     """Return whether a target has its share of the space, and what it has and is due on live hosts."""
     counts, due = processors_of(space), target.due or 0
     if not (total := counts.in_use + counts.idle):
         return False, ""
-    words = (
-        f"{target.processors} of {plural(total, 'processor')} ({target.processors / total:.0%}, due {due})"
-    )
-    return 0 < due <= target.processors, words
+    has = f"{target.processors} of {plural(total, 'processor')}"
+    if why.minimum and why.queue is None:  # its share decides nothing
+        return False, has
+    if why.shortage and not _counts_processors(why):
+        machines = plural(target.machines_running + target.machines_starting, "machine")
+        return why.shortage.has_share, f"{machines} ({share_of_resource(why.shortage)})"
+    is_urgent = (why.minimum and why.minimum.missing) or (why.shortage and why.shortage.turn)
+    has_share = 0 < due <= target.processors and not is_urgent
+    return has_share, f"{has} ({target.processors / total:.0%}, due {due})"
+
+
+def _counts_processors(why: Why) -> bool:
+    """Return whether the target's share is one of the processors, and not of another resource."""
+    shortage = why.shortage
+    return shortage is None or shortage.machines_due is None or shortage.resource == Resource.PROCESSORS
 
 
 def _next_start(why: Why, rule: str, now: float, first_end: float | None) -> str:
     """Return when a target that has its share gets another machine."""
     if rule != Rule.FIT_NONE:
         return f"another target goes first on {why.factory}"
+    if has_long_running(why):
+        return f"when a worker on {why.factory} is no longer needed, or a host is added"
     if why.room_likely_in is not None:
         return f"when a machine ends on {why.factory}, probably in {duration(why.room_likely_in)}"
     latest = f"; the first must end within {duration(max(0.0, first_end - now))}" if first_end else ""
@@ -190,13 +211,15 @@ def _verdict(why: Why, rule: str) -> str:
     """Return what will happen next. An open target with too many unproven machines cannot start any."""
     if not rule:
         return "nothing has been decided yet"
+    if rule in LACKS_ROOM and why.shortage and why.shortage.turn:
+        return f"it takes turns with other targets; {why.shortage.turn}"
     has_no_chance = rule == Rule.OPEN_NOT_DRAWN and why.growth is not None and why.growth.chance <= 0
     return NO_START if has_no_chance else advice_for(rule).verdict
 
 
 def _remedies(why: Why, rules: Sequence[str]) -> list[str]:
     """Return what helps against each rule; the first rule is the deciding one."""
-    if why.holders and rules[0] == Rule.FIT_NONE:
+    if (why.holders or why.shortage) and rules[0] == Rule.FIT_NONE:
         return [room_remedy(why)]
     deciding, *others = map(advice_for, rules)
     remedies = (deciding.remedy, *(advice.remedy for advice in others if not advice.may_be_harmless))

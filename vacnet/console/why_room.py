@@ -2,19 +2,36 @@
 
 from __future__ import annotations
 
-from vacnet.api.why import RoomFacts, Why
+from vacnet.api.shortage import Shortage
+from vacnet.api.why import RoomFacts, RoomHolder, Why
 from vacnet.console import model
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.resources import Resource
 from vacnet.decide.tickets import NO_CAP
 from vacnet.quantities import duration, plural
 
 
 def room_remedy(why: Why) -> str:
     """Return what helps if machines of other targets take up the room."""
-    holder = why.holders[0]
+    shortage = why.shortage
+    if shortage is None:
+        return _wait_for(why.holders[0], why)
+    if shortage.turn:
+        return "wait; to avoid turns, add a host, or set min_machines_running so that a worker always runs"
+    if not (others := shortage.others(why.target)):
+        return "for more machines, add a host, or lower what each machine needs"
+    givers = [one.target for one in others if one.can_leave or one.leaving or not one.staying]
+    if holder := next((one for name in givers for one in why.holders if one.target == name), None):
+        return _wait_for(holder, why)
+    return f"add a host, or lower min_machines_running of {others[0].target}, whose workers never give way"
+
+
+def _wait_for(holder: RoomHolder, why: Why) -> str:
+    if holder.stays and why.minimum and why.minimum.missing:
+        return f"wait: a minimum comes first, so workers of {holder.target} leave after their jobs"
     if holder.stays:
         return (
-            f"wait: if {why.target} has work and is below its share, workers of {holder.target} above its "
+            f"wait: if {why.target} has work, idle workers of {holder.target} give way, and those above its "
             "share are asked to leave after their jobs"
         )
     if holder.yield_seconds:
@@ -34,7 +51,8 @@ def room_remedy(why: Why) -> str:
 
 
 def room_lines(why: Why) -> list[str]:
-    return [*holder_lines(why), *taking_back_lines(why), *_room_kept(why)]
+    turn = why.shortage.turn if why.shortage else ""
+    return [*holder_lines(why), turn, *taking_back_lines(why), *_room_kept(why)]
 
 
 def taking_back_lines(why: Why) -> list[str]:
@@ -52,13 +70,34 @@ def taking_back_lines(why: Why) -> list[str]:
 
 def holder_lines(why: Why) -> list[str]:
     """Return which other targets take up the room that this one needs, and until when."""
-    if not why.holders:
+    has_no_jobs = why.queue is not None and why.queue.waiting == 0
+    shortage = None if has_no_jobs and not (why.minimum and why.minimum.missing) else why.shortage
+    if shortage and (shortage.resource != Resource.PROCESSORS or why.queue or why.minimum):
+        taken = f"short of {shortage.noun}, taken by {shortage.describe_holders()}"
+    elif why.holders:
+        holders = [f"{one.target} with {plural(one.processors, 'processor')}" for one in why.holders]
+        taken = f"taken by machines of {model.summarize_names(holders)}"
+    else:
         return []
-    holders = [f"{one.target} with {plural(one.processors, 'processor')}" for one in why.holders]
-    until = f"; a machine will fit in {duration(why.room_in)} at the latest" if why.room_in else ""
+    return [f"{taken}{_until_room(why)}"]
+
+
+def has_long_running(why: Why) -> bool:
+    """Return whether long-running workers take room. They leave when asked, so deadlines say nothing."""
+    return bool(why.queue and why.queue.slots) or any(one.stays for one in why.holders)
+
+
+def _until_room(why: Why) -> str:
+    if has_long_running(why):
+        return ""
     if why.room_likely_in is not None:
-        until = f"; a machine will probably fit in {duration(why.room_likely_in)}"
-    return [f"taken by machines of {model.summarize_names(holders)}{until}"]
+        return f"; a machine will probably fit in {duration(why.room_likely_in)}"
+    return f"; a machine will fit in {duration(why.room_in)} at the latest" if why.room_in else ""
+
+
+def share_of_resource(shortage: Shortage) -> str:
+    due = shortage.machines_due or 0.0
+    return f"due {round(due, 1 if due >= 1 else 2):g} by its share of the {shortage.noun}"
 
 
 def _room_kept(why: Why) -> list[str]:

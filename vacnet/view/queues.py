@@ -45,6 +45,7 @@ def queue_of(target: ScheduledTarget, rules: Rules, now: float) -> QueueFacts | 
         slots=status.jobs_unproven if workers else None,
         idle_seconds=max(definition.idle_seconds, round(workers.keep.seconds(definition))) if workers else 0,
         names=definition.queue.name if definition.queue else (),
+        min_machines_running=definition.min_machines_running,
     )
 
 

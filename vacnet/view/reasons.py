@@ -243,11 +243,13 @@ def _epilogs(check: StartCheck) -> str:
 
 def _awaited(check: StartCheck) -> str:
     room = check.target.awaited
-    processors = plural(room.processors, "processor")
+    machines = plural(max(1, room.processors // check.definition.min_processors), "machine")
     if room.asked_at is None:
-        return f"this host is about to ask machines of other targets to leave, to free {processors}"
+        return f"this host is about to ask machines of other targets to leave, to make room for {machines}"
+    if any(one.definition.is_long_running for one in check.capacity.occupants()):  # they have no deadline
+        return f"machines of other targets were asked to leave after their jobs, to make room for {machines}"
     left = _until(check, room.until)
-    return f"machines of other targets were asked to leave; this host waits up to {left} for {processors}"
+    return f"machines of other targets were asked to leave; this host waits up to {left} to start {machines}"
 
 
 def _emptied(check: StartCheck) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import functools
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from random import Random
 
@@ -26,6 +26,7 @@ from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.conditions import START_OR_REMOVE, Topic
 from vacnet.api.processors import count_processors
+from vacnet.api.shortage import Shortage
 from vacnet.api.space import (
     FactoryFlag,
     FactoryState,
@@ -48,16 +49,16 @@ from vacnet.gossip.observer import Observer
 from vacnet.gossip.rows import NO_HOLD, Asking, Flags, TargetRow, initial_window, merge_holds, merge_windows
 from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
-from vacnet.quantities import duration, plural
 from vacnet.view.failing import fails_everywhere
 from vacnet.view.notices import differences, name_conflict
 from vacnet.view.past_shares import factor_for_due, past_share_of
 from vacnet.view.queues import as_observed, jobs_waiting, queue_of, waiting_seconds
-from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
+from vacnet.view.reasons import describe_hold, explain_target, host_conditions, why_no_share
 from vacnet.view.reserve import NO_OWN_HOST
 from vacnet.view.rollouts import is_outdated, rollout_of
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
-from vacnet.view.why import first_in_line
+from vacnet.view.shortage import Shortages, minimum_of
+from vacnet.view.target_words import explain_shortage, explain_taking_back, explain_window, nobody_can_probe
 
 TOO_OLD = "its vacnet is too old to report why; run `vacnet space` there"
 WHY_THERE = "run `vacnet space` there to see why"
@@ -197,14 +198,14 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
     # --- targets --------------------------------------------------------------------------------------------
 
     def _target(self, target: ScheduledTarget, usable: int) -> TargetState:
-        name, definition, status = target.name, target.definition, target.status
-        window = status.window
+        name, definition, status, window = target.name, target.definition, target.status, target.status.window
         back_off = max(0.0, window.ends_at() - self.now) if status.state is WindowState.BACK_OFF else 0.0
         outcomes = self._outcomes(name)
         last = outcomes[-1] if outcomes else None
-        state, words = self._state(target)
+        shortage = self._shortages.in_space(target)
+        state, words = self._state(target, outcomes, shortage)
         reason = explain_target(self.scheduler, target, self.now)
-        here = f"; here: {reason.words}" if reason and _nobody_can_probe(target, state) else ""
+        here = f"; here: {reason.words}" if reason and nobody_can_probe(target, state) else ""
         share = _fraction(self._shares[name], self._shares.values())
         return TargetState(
             name=name,
@@ -243,7 +244,13 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             past=past_share_of(self.scheduler, target),
             rollout=rollout_of(target, self.now),
             stays=definition.is_long_running,
+            minimum=minimum_of(target),
+            shortage=shortage,
         )
+
+    @cached_property
+    def _shortages(self) -> Shortages:
+        return Shortages(self.scheduler, self.now)
 
     def _is_failing(self, target: ScheduledTarget, last: OutcomeState | None) -> bool:
         """Return whether it backs off for errors, or all hosts that run its machines say that they fail."""
@@ -312,7 +319,9 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             return False
         return not any(one.live and target.space.tier_of(one.factory) for one in target.space.others())
 
-    def _state(self, target: ScheduledTarget) -> tuple[str, str]:
+    def _state(
+        self, target: ScheduledTarget, outcomes: Sequence[OutcomeState], shortage: Shortage | None
+    ) -> tuple[str, str]:
         """Return a target's state and what it means now."""
         model = target.definition.machine_model
         if no_share := why_no_share(target):
@@ -323,49 +332,16 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             away = f"no live factory has a working engine for machine_model {model}"
             return Unscheduled.NO_SHARE, f"{away}, so other targets get this target's share"
         queue = queue_of(target, self.scheduler.members(self.now).rules, self.now)
-        parts = (describe_queue(queue) if queue else "", self._explain_window(target), _taking_back(target))
+        parts = (
+            explain_shortage(shortage),  # first, because a narrow terminal cuts off the end
+            describe_queue(queue) if queue else "",
+            explain_window(target, outcomes, self.now),
+            str(minimum_of(target) or ""),
+            explain_taking_back(target),
+        )
         state, words = target.status.state.value, "; ".join(filter(None, parts))
         held = self.scheduler.host.facts.holds.get(target.name, "")
         return state, f"{held}; state in the space: {state}, {words}" if held else words
-
-    def _explain_window(self, target: ScheduledTarget) -> str:
-        status = target.status
-        if status.state is WindowState.EMPTY:
-            return ""
-        if status.state is WindowState.BACK_OFF:
-            left = duration(max(0.0, status.window.ends_at() - self.now))
-            who = first_in_line(status)
-            probes = f", then host {who} tries first" if who else ""
-            return f"{self._why_back_off(target)}; {left} left{probes}"
-        if status.state is WindowState.PROBING:
-            return _explain_probing(target)
-        cap = describe_cap(status)
-        if status.state is WindowState.GROWING:
-            words = f"{plural(status.proofs, 'machine')} found work; each success lets more machines start"
-        elif not status.machines_running + status.machines_starting:
-            words = "no machine is running"
-        elif status.demand.is_known:  # most have a job, although their age does not prove it yet
-            words = f"{plural(status.machines_running + status.machines_starting, 'machine')} running"
-        else:
-            found = plural(status.proven_running, "running machine")
-            words = f"{found} found work, {status.unproven} still looking"
-        return f"{words}; at its limit: {cap}" if cap else words
-
-    def _why_back_off(self, target: ScheduledTarget) -> str:
-        outcomes = self._outcomes(target.name)
-        if outcomes and outcomes[-1].kind == Kind.ERROR:
-            return "machines fail" + (
-                "" if target.definition.is_long_running else f" with code {outcomes[-1].code}"
-            )
-        return "machines find no work" if target.demand.waiting else "no work"
-
-
-def _taking_back(target: ScheduledTarget) -> str:
-    """Return how many processors are being taken back for a target, or from it."""
-    if awaited := target.awaited.processors + target.status.processors_awaited:
-        return f"reclaiming {plural(awaited, 'processor')} from other targets"
-    leaving = sum(one.row.processors_leaving for one in target.space.totals.reports.values() if one.live)
-    return f"machines with {plural(leaving, 'processor')} were asked to leave" if leaving else ""
 
 
 def _fails(row: TargetRow) -> bool:
@@ -407,22 +383,6 @@ def _explain_absence(member: Member, state: Liveness) -> str:
     if any(row.machines_running + row.machines_starting for row in member.targets.values()):
         return "its machines count as running until ten minutes after it stopped"
     return "it had no machines left"
-
-
-def _explain_probing(target: ScheduledTarget) -> str:
-    if target.status.taken & 1:
-        return "one machine is looking for work"
-    who = _next_prober(target)
-    return f"host {who} tries next" if who else "no host can try right now"
-
-
-def _next_prober(target: ScheduledTarget) -> str:
-    claimed = next((claim.factory for claim in target.status.claims), "")
-    return claimed or first_in_line(target.status)
-
-
-def _nobody_can_probe(target: ScheduledTarget, state: str) -> bool:
-    return state == WindowState.PROBING.value and not target.status.taken & 1 and not _next_prober(target)
 
 
 class ObserverView(msgspec.Struct):

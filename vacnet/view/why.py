@@ -31,6 +31,7 @@ from vacnet.view.past_shares import past_share_of
 from vacnet.view.queues import queue_of
 from vacnet.view.reasons import explain_target, explain_vetoes
 from vacnet.view.rollouts import rollout_of
+from vacnet.view.shortage import Shortages, minimum_of
 
 
 def why_of(agent: Agent, name: str, now: float) -> Why | None:
@@ -74,6 +75,8 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         queue=queue_of(target, scheduler.members(now).rules, now),
         past=past_share_of(scheduler, target),
         rollout=rollout_of(target, now),
+        minimum=minimum_of(target),
+        shortage=Shortages(scheduler, now).of(target),
     )
 
 

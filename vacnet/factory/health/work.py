@@ -34,6 +34,7 @@ from vacnet.quantities import duration_in_words, plural
 from vacnet.record.rows import MachineRecord, RecordError
 from vacnet.record.store import Record
 from vacnet.view.long_running import IgnoredRequests, queues_that_stand_still
+from vacnet.view.starving import TOLD_ANYWHERE, MissingWorkers
 from vacnet.view.waiting import WaitingJobs
 from vacnet.view.work import UselessTargets, failing_targets, startable_targets, why_idle
 
@@ -83,6 +84,7 @@ class WorkWatch:
         """When each machine was first seen in its state, by id and state."""
         self._useless = UselessTargets()
         self._jobs = WaitingJobs()
+        self._missing = MissingWorkers()
         self._requests = IgnoredRequests()
         self._differ_since = math.inf
         self._failing: dict[str, tuple[Problem, float]] = {}
@@ -130,6 +132,9 @@ class WorkWatch:
         )
         self._warnings.replace(Topic.LEAVING, self._requests.find(agent, now))
         self._warnings.replace(Topic.WAITING, self._jobs.beside_room(agent, now))
+        told = (problem for topic in TOLD_ANYWHERE for problem in self._warnings.about(topic))
+        for topic, problems in self._missing.find(agent, told, now).items():
+            self._warnings.replace(topic, problems)
 
     def check_settings(self, now: float) -> None:
         """Show that other hosts have other settings, once that has lasted for longer than copying takes."""

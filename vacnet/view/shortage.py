@@ -1,0 +1,86 @@
+"""What a target lacks for one more machine on this host, who has it, and what its minimum lacks."""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+import msgspec
+
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.long_running.minimum import own_minimum
+from vacnet.agent.room.standing import Standings
+from vacnet.agent.scheduler import Scheduler
+from vacnet.api.rules import Rule
+from vacnet.api.shortage import Holding, Minimum, Shortage
+from vacnet.decide import resources
+from vacnet.decide.resources import Resource
+
+HOST_IS_FULL = frozenset({Rule.FIT_NONE, Rule.ROOM_AWAITED, Rule.ROOM_FILLING, Rule.ROOM_KEPT})
+
+
+def minimum_of(target: ScheduledTarget) -> Minimum | None:
+    workers = target.definition.min_machines_running
+    if not (workers and target.offered):
+        return None
+    return Minimum(workers=workers, missing=max(0, workers - target.space.status.workers))
+
+
+class Shortages(msgspec.Struct, frozen=True, dict=True):
+    """One look at a host. Shares are worked out at most once, and only if a target lacks room."""
+
+    scheduler: Scheduler
+    now: float
+
+    def of(self, target: ScheduledTarget) -> Shortage | None:
+        """Return None unless machines on this host take the room that the target needs."""
+        if target.reason is None or target.reason.rule not in HOST_IS_FULL:
+            return None
+        free = self.scheduler.capacity.free(self.now, except_target=target.name)
+        if not (lacked := resources.lacking(target.definition, free)):
+            return None
+        shared = self._standings.scarcest(target, free)
+        resource = shared if shared in lacked else lacked[0]
+        holdings = (_holding(one, resource) for one in self.scheduler.capacity.occupants())
+        holders = sorted((one for one in holdings if one.amount), key=lambda one: (-one.amount, one.target))
+        if not holders:
+            return None
+        standing = self._standings.of(shared)[target.name]
+        is_urgent = target.starvation.is_starved or target.demand.for_minimum > 0
+        return Shortage(
+            resource=resource.value,
+            holders=tuple(holders),
+            machines_due=round(standing.machines_due, 2) if resource is shared else None,
+            has_share=standing.has > 0 and standing.machines_short <= 0 and not is_urgent,
+            turn_in=self._turn_in(target) if any(one.can_leave for one in holders) else None,
+        )
+
+    def in_space(self, target: ScheduledTarget) -> Shortage | None:
+        """Return the same, but only if the target needs a machine and no other host has room either."""
+        return self.of(target) if target.demand.wanted and not target.status.candidates else None
+
+    @cached_property
+    def _standings(self) -> Standings:
+        scheduler = self.scheduler
+        return Standings(
+            scheduler.targets, scheduler.space_capacity, scheduler.settings.weight, scheduler.rules
+        )
+
+    def _turn_in(self, target: ScheduledTarget) -> float | None:
+        starvation = target.starvation
+        is_served = target.demand.for_minimum or target.awaited.processors or target.status.processors_awaited
+        takes_turns = self.scheduler.rules.shares_resources and starvation.is_starved and not is_served
+        left = starvation.explained_until - self.now
+        return left if takes_turns and left > 0 else None
+
+
+def _holding(target: ScheduledTarget, resource: Resource) -> Holding:
+    machines = target.local.unfinished()
+    leaving = sum(one.leave_by is not None for one in machines)
+    staying = len(own_minimum(target))
+    return Holding(
+        target=target.name,
+        amount=sum(resource.used_by(one.definition, one.processors) for one in machines),
+        leaving=leaving,
+        staying=staying,
+        can_leave=len(machines) - leaving - staying if target.definition.yields else 0,
+    )
