@@ -24,6 +24,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "gossip-real": ("serf",),
     "long-running": ("redis", "workers", "bwrap"),
     "many-queues": ("redis",),
+    "competing": ("redis", "workers", "bwrap"),
     "workers": ("redis", "slurm", "htcondor", "workers"),
     "ci-runners": ("gitea", "bwrap"),
     "push": ("sshd", "ansible"),
