@@ -91,7 +91,7 @@ def test_exactly_the_minimum_runs_on_different_hosts_and_a_dead_worker_is_replac
     assert len({one.factory for one in indexer.workers()}) == 2
 
 
-@pytest.mark.parametrize(("minimum", "maximum"), [(1, 1), (2, 2)])
+@pytest.mark.parametrize(("minimum", "maximum"), [(1, 1), (2, 2), (2, None)])
 def test_a_worker_is_not_doubled_while_its_factory_restarts(site, minimum, maximum):
     indexer = Indexer(site, minimum, maximum)
     indexer.wait_until_steady(minimum)
