@@ -222,6 +222,16 @@ def test_machines_for_one_job_each_keep_the_gpu_for_their_turn():
     assert site.until(2200).longest_gap("stays") < 1000
 
 
+def test_a_large_target_does_not_keep_the_room_that_it_has_just_given_up():
+    pilots = (PILOTS + "claim_wait_seconds = 3", "empty_hours = [[0, 9]]")
+    large = (with_share(WORKERS, 6) + "min_processors = 2", backlog(seconds=20))
+    fixed = (WORKERS + "min_machines_running = 1\nmin_processors = 3", backlog(seconds=20))
+    site = CompetingSite(
+        1, 7, more_hosts="processors = 1\ndown_hours = [[0, 9]]", pilots=pilots, large=large, fixed=fixed
+    )
+    assert site.until(1200).machines("pilots", since=600)
+
+
 def test_pilots_get_a_probe_and_then_their_share_beside_an_endless_backlog():
     pilots = (PILOTS, "empty_hours = [[0, 0.1]]\nwork_seconds = 3000")
     site = CompetingSite(2, 4, workers=(WORKERS, backlog()), pilots=pilots)

@@ -266,7 +266,7 @@ class Capacity(msgspec.Struct):
     def _claimed(self, except_target: str, now: float) -> Iterator[Allocation]:
         """Yield what other targets claim, keep or await.
 
-        A missing minimum comes first. Of two targets that await room, the one that asked first gets it first.
+        A missing minimum comes first. Room that was asked for goes before what is kept or asked for later.
         """
         own = self.targets.get(except_target)
         own_at = own.awaited.asked_at if own is not None else None
@@ -285,6 +285,8 @@ class Capacity(msgspec.Struct):
             )
             if target.is_behind and target.claim.processors:  # its reservation outlasts this claim
                 processors = target.claim.processors + target.reservation.processors
+            if own_at is not None and own_at < (target.reservation.kept_at or -math.inf):
+                processors = target.claim.processors
             if room.processors > processors and (own_at is None or (room.asked_at or math.inf) <= own_at):
                 processors, machines = room.processors, room.processors // target.definition.min_processors
             if processors:

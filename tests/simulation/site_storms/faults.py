@@ -70,7 +70,7 @@ REPOSITORY = "software.example.org"
 def troubles(target, until):
     """Return, by name, the fields of `HostFacts` for each trouble that a host can report."""
     return {
-        "load": {"load": 100.0, "processors": 64},
+        "load": {"load": 100.0, "load_excess": 10.0, "processors": 64},
         "memory": {"memory_free_bytes": 1},
         "disk": {"disk_free_bytes": 1},
         "read-only": {"disk_unusable": "read-only"},
