@@ -232,6 +232,12 @@ def test_a_large_target_does_not_keep_the_room_that_it_has_just_given_up():
     assert site.until(1200).machines("pilots", since=600)
 
 
+def test_a_superslot_is_emptied_for_a_target_that_cannot_join_it():
+    short_lived = (WORKERS + "max_wallclock_seconds = 7200\nmax_machines_running = 1", backlog(100))
+    site = CompetingSite(1, "8\nprocessors_per_superslot = 4", first=(WORKERS, backlog()), second=short_lived)
+    assert site.until(200).jobs_started("second") > 0
+
+
 def test_pilots_get_a_probe_and_then_their_share_beside_an_endless_backlog():
     pilots = (PILOTS, "empty_hours = [[0, 0.1]]\nwork_seconds = 3000")
     site = CompetingSite(2, 4, workers=(WORKERS, backlog()), pilots=pilots)

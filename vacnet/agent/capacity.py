@@ -289,6 +289,8 @@ class Capacity(msgspec.Struct):
                 processors = target.claim.processors
             if room.processors > processors and (own_at is None or (room.asked_at or math.inf) <= own_at):
                 processors, machines = room.processors, room.processors // target.definition.min_processors
+                if self._can_join_superslots:  # one may have to empty, and must not be filled again
+                    processors = max(processors, self.host.settings.processors_per_superslot)
             if processors:
                 kept = 0 if self._waits_for_gpus(target, now) else processors
                 yield Allocation(target.definition, kept, machines=machines)
