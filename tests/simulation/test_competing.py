@@ -238,6 +238,13 @@ def test_a_superslot_is_emptied_for_a_target_that_cannot_join_it():
     assert site.until(200).jobs_started("second") > 0
 
 
+def test_a_target_with_a_small_share_does_not_send_a_worker_away_for_each_job():
+    workers = (with_share(WORKERS, 20), backlog(seconds=20))
+    site = CompetingSite(1, 8, workers=workers, ci=(ONE_JOB_EACH, backlog(60, seconds=20))).until(900)
+    assert site.jobs_started("ci") > 20
+    assert len(site.requests()) == 1
+
+
 def test_pilots_get_a_probe_and_then_their_share_beside_an_endless_backlog():
     pilots = (PILOTS, "empty_hours = [[0, 0.1]]\nwork_seconds = 3000")
     site = CompetingSite(2, 4, workers=(WORKERS, backlog()), pilots=pilots)

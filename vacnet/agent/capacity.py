@@ -264,12 +264,8 @@ class Capacity(msgspec.Struct):
         return 0 if is_unfit else processors_possible(target.definition, self.whole())
 
     def _claimed(self, except_target: str, now: float) -> Iterator[Allocation]:
-        """Yield what other targets claim, keep or await.
-
-        A missing minimum comes first. Room that was asked for goes before what is kept or asked for later.
-        """
+        """Yield what other targets claim, keep or await. A missing minimum respects only their claims."""
         own = self.targets.get(except_target)
-        own_at = own.awaited.asked_at if own is not None else None
         for target in self.occupants():
             if target is own or (own is not None and own.may_borrow(target, now)):
                 continue
@@ -278,22 +274,29 @@ class Capacity(msgspec.Struct):
                 continue
             if target.rollout.vacancies:
                 yield from target.rollout.room_kept()
-            processors, machines, room = (
-                target.processors_claimed,
-                max(1, target.claim.machines),
-                target.awaited,
-            )
-            if target.is_behind and target.claim.processors:  # its reservation outlasts this claim
-                processors = target.claim.processors + target.reservation.processors
-            if own_at is not None and own_at < (target.reservation.kept_at or -math.inf):
-                processors = target.claim.processors
-            if room.processors > processors and (own_at is None or (room.asked_at or math.inf) <= own_at):
-                processors, machines = room.processors, room.processors // target.definition.min_processors
-                if self._can_join_superslots:  # one may have to empty, and must not be filled again
-                    processors = max(processors, self.host.settings.processors_per_superslot)
+            processors, machines = self._held_against(own, target, now)
             if processors:
                 kept = 0 if self._waits_for_gpus(target, now) else processors
                 yield Allocation(target.definition, kept, machines=machines)
+
+    def _held_against(
+        self, own: ScheduledTarget | None, target: ScheduledTarget, now: float
+    ) -> tuple[int, int]:
+        """Return the processors and machines of a target's claim and room that `own` has to leave free.
+
+        Room that was asked for goes before what is kept or asked for later.
+        """
+        asked_at = math.inf if own is None or own.awaited.asked_at is None else own.awaited.asked_at
+        processors, room = target.processors_claimed, target.awaited
+        if asked_at < (target.reservation.kept_at or -math.inf) or (own and own.starvation.keeps_room(now)):
+            processors = target.claim.processors
+        elif target.is_behind and target.claim.processors:  # its reservation outlasts this claim
+            processors = target.claim.processors + target.reservation.processors
+        if room.processors <= processors or asked_at < (room.asked_at or math.inf):
+            return processors, max(1, target.claim.machines)
+        # A superslot may have to empty, and must not be filled again meanwhile.
+        least = self.host.settings.processors_per_superslot if self._can_join_superslots else 1
+        return max(room.processors, least), room.processors // target.definition.min_processors
 
     def _waits_for_gpus(self, target: ScheduledTarget, now: float) -> bool:
         """Return whether only GPUs are kept for a target, because they may be in use for hours yet."""

@@ -50,7 +50,7 @@ class Draws(msgspec.Struct, frozen=True):
         return (
             [one for one in ready if one.demand.for_minimum]
             or [one for one in ready if one.processors_kept]
-            or [one for one in ready if now < one.starvation.slice_until]
+            or [one for one in ready if one.starvation.keeps_room(now)]
             or [
                 one
                 for one in ready

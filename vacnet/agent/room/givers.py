@@ -29,6 +29,7 @@ from vacnet.agent.room.standing import ROUNDING, Standing, Standings
 from vacnet.decide import placement, resources
 from vacnet.decide.resources import Resource
 from vacnet.decide.rule_version import Rules
+from vacnet.decide.time_slices import WAIT_SECONDS
 
 GUESS_SECONDS = 5.0
 """A worker that seemed idle has a job after all if it has not left within this time."""
@@ -51,7 +52,7 @@ class Leavers(msgspec.Struct):
     idle: Sequence[Leaver] = ()
     """The workers in `to_ask` that seem to have no job."""
     slice_seconds: float = 0.0
-    """The taker's slice, if that is what it gets."""
+    """For how long a taker without a machine keeps this room."""
 
     @property
     def working(self) -> int:
@@ -195,8 +196,10 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
         count = choice.drop_useless(wanted)
         if not (count and (choice.chosen or leaving)):
             return Leavers()
-        party = self.standings.party(self.taker, self.resource)
-        seconds = self.standings.round_of(self.resource).slice_of(party) if is_slice else 0.0
+        seconds = WAIT_SECONDS if self.takes_turns else 0.0
+        if is_slice:
+            party = self.standings.party(self.taker, self.resource)
+            seconds = self.standings.round_of(self.resource).slice_of(party)
         return Leavers(count, choice.chosen, leaving, [one for one in choice.chosen if one in idle], seconds)
 
 

@@ -33,6 +33,10 @@ class Starvation(msgspec.Struct):
     def is_starved(self) -> bool:
         return self.since < math.inf
 
+    def keeps_room(self, now: float) -> bool:
+        """Return whether its only machine has ended during its slice, so that the next one comes first."""
+        return self.is_starved and now < self.slice_until
+
     def follow(self, status: TargetStatus, now: float, *, may_have_work: bool) -> None:
         """Follow the target's status. Workers that were asked to leave take no jobs, and do not count."""
         demand, machines = status.demand, status.machines_running + status.machines_starting
