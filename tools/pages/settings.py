@@ -69,7 +69,7 @@ _OPTION_GROUPS = (
     ),
     _Group(
         "Shares and limits",
-        "These options decide how processors are divided among the targets.",
+        "These options decide how the hosts are divided among the targets.",
         "target_share share_half_life_days group min_machines_running max_machines_running "
         "max_processors_running max_machines_per_factory",
     ),
@@ -164,8 +164,8 @@ _PURPOSES = {
 
 _COMPUTED_DEFAULTS = {
     "backoff_max_seconds": f"{BACKOFF_MAX_FACTOR} x `backoff_seconds`",
-    "idle_seconds": f"`0`; `{IDLE_SECONDS}` if the target has `queue` or `work_command`, and runs `command` "
-    "or its image's own command",
+    "idle_seconds": f"`0`; `{IDLE_SECONDS}` if the target has `queue`, `work_command` or "
+    "`min_machines_running`, and runs `command` or its image's own command",
     "machine_model": '`"docker"`; `"process"` if the target has a `command` but no image',
     "max_processors": "same as `min_processors`",
     "min_wallclock_seconds": f"same as `max_wallclock_seconds`; `{MIN_WALLCLOCK_SECONDS}` for long-running "

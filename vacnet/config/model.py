@@ -111,7 +111,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     target_share: Annotated[float, Setting(number(0, 1e6), pipe=True, vital=True, in_digest=False)] = 0.0
-    """The target's weight when several targets compete for processors. With 0, no machines start."""
+    """The target's weight when several targets compete for the hosts. With 0, no machines start."""
     share_half_life_days: Annotated[float, Setting(number(0, 366))] = 0.0
     """Makes vacnet compensate for past use, so that a target that got less than its share gets more later.
     Use from this many days ago counts half. With 0, past use is ignored. If targets set different values, the
@@ -258,8 +258,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The [queue](queues.md) whose waiting jobs vacnet counts. Set either `queue` or `work_command`."""
     work_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
     """A program that prints the number of waiting jobs, such as `/usr/bin/redis-cli llen default`. It runs
-    without a shell, and may print the number of running jobs as a second number. Without `work_command` or
-    `queue`, vacnet starts machines to find out whether there is work."""
+    without a shell, and may print the number of running jobs as a second number. Without `work_command`,
+    `queue` or `min_machines_running`, vacnet starts machines to find out whether there is work."""
     work_seconds: Annotated[int, Setting(integer(2, 3600))] = 5
     """The time between two polls of `queue` or `work_command`. One factory polls for the whole space."""
     jobs_per_processor: Annotated[float, Setting(number(0, 1000))] = 0.0
@@ -269,10 +269,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """How long the last idle worker keeps running before vacnet asks it to exit with one signal. Other idle
     workers are asked sooner. Use 0 for workers that exit by themselves when the queue is empty."""
     spare_machines: Annotated[int, Setting(integer(0, 10_000))] = 0
-    """The number of idle machines that the space keeps ready for new jobs. For long-running workers, it is
-    the minimum number of workers, whether idle or busy. Spare machines give up their processors when any
-    other work needs them. This option needs `queue` or `work_command`, and also `idle_seconds` or `proof =
-    "job_started"`."""
+    """The number of idle machines that the space keeps ready for new jobs. For long-running workers, busy
+    ones count too. Spare machines give up their room when any other work needs it. This option needs `queue`
+    or `work_command`, and also `idle_seconds` or `proof = "job_started"`."""
     yield_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """How long a machine gets to exit when its target is above its share and another target is waiting.
     vacnet tells the machine by setting an earlier `shutdowntime`, and never kills it for this reason. With 0,

@@ -193,7 +193,7 @@ memory_per_processor = "2 GiB"      # the memory that a worker gets for each of 
 # A target is a kind of worker. This example runs a Celery worker from a Docker image while jobs are waiting.
 # Save your own target as {config}/conf.d/shop.toml, for example.
 # [targets.shop]
-# target_share = 1                  # the target's weight when several targets compete for processors
+# target_share = 1                  # the target's weight when several targets compete for the hosts
 # root_image = "docker://registry.example.org/shop:1.4"
 # command = "celery -A shop worker --concurrency 1"   # omit this to run the image's own command
 # environment_file = "shop.env"     # contains a line such as BROKER_URL=redis://redis.example.org
