@@ -5,6 +5,7 @@ from statistics import mean
 import pytest
 
 from tests.simulation.competing_site import (
+    NO_JOBS,
     ONE_JOB_EACH,
     PILOTS,
     WORKERS,
@@ -236,6 +237,23 @@ def test_a_superslot_is_emptied_for_a_target_that_cannot_join_it():
     short_lived = (WORKERS + "max_wallclock_seconds = 7200\nmax_machines_running = 1", backlog(100))
     site = CompetingSite(1, "8\nprocessors_per_superslot = 4", first=(WORKERS, backlog()), second=short_lived)
     assert site.until(200).jobs_started("second") > 0
+
+
+def test_a_target_that_waits_for_a_gpu_keeps_no_superslot_that_it_could_join():
+    targets = {
+        "long": (GPU, backlog(seconds=6000)),
+        "waiting": (GPU, backlog(60)),
+        "mail": (WORKERS, jobs((1200, 1))),
+        "short-lived": (WORKERS + "max_wallclock_seconds = 7200", NO_JOBS),
+    }
+    site = CompetingSite(1, "8\nprocessors_per_superslot = 8", gpus=1, **targets)
+    assert site.until(1230).jobs_started("mail") == 1
+
+
+def test_room_from_an_idle_worker_is_not_kept_against_a_much_larger_share():
+    large = (with_share(GPU, 20), jobs((0, 1), (200, 100_000)))
+    site = CompetingSite(1, 4, gpus=1, large=large, ci=(ONE_JOB_EACH + "gpus = 1", backlog(100, seconds=20)))
+    assert site.until(400).jobs_started("large") > 1
 
 
 def test_a_target_with_a_small_share_does_not_send_a_worker_away_for_each_job():

@@ -5,6 +5,7 @@ import pytest
 from tests.simulation.competing_site import NO_JOBS, WORKERS, CompetingSite, backlog, jobs
 from tests.simulation.deployed_site import BROKEN, BUSY, NEW, OLD, STAYS, Site
 from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, Stopping
+from vacnet.decide.host_order import Fitness
 
 pytestmark = pytest.mark.medium
 
@@ -18,6 +19,13 @@ def minimum(count, options=WORKERS):
 
 def host_of(site, target):
     return [node for node in site.nodes if node.agent][site.by_host(target).index(1)]
+
+
+def restart(site, node):
+    node.tell(Stopping())
+    node.crash()
+    site.until(site.clock.now + 40)
+    node.boot()
 
 
 @pytest.mark.parametrize("options", [WORKERS, NO_QUEUE], ids=["empty-queue", "no-queue"])
@@ -102,6 +110,29 @@ def test_a_worker_moves_out_of_the_way_of_a_target_that_fits_only_on_its_host(ri
     assert site.until(1400).jobs_started("model") > 0
 
 
+def test_a_worker_moves_out_of_the_way_although_its_own_host_has_a_free_processor():
+    large = WORKERS + "min_processors = 2\n"
+    targets = {
+        "mail": minimum(2, NO_QUEUE),
+        "model": (large + "gpus = 1", backlog(300)),
+        "rival": (large, backlog(36, seconds=20)),
+    }
+    site = CompetingSite(1, 2, gpus=1, more_hosts="processors = 3", **targets)
+    assert site.until(1500).jobs_started("model") > 0
+
+
+def test_a_worker_stays_if_larger_ones_can_take_turns_on_another_host():
+    large = WORKERS + "min_processors = 2"
+    rivals = {"a": (large, backlog(60, seconds=30)), "b": (large, backlog(90, seconds=30))}
+    site = CompetingSite(2, 2, mail=minimum(1, NO_QUEUE), c=(WORKERS, backlog(40, seconds=30)), **rivals)
+    assert len(site.until(2400).machines("mail")) == 1
+
+
+def test_the_only_host_is_not_doubted_for_a_worker_that_cannot_move():
+    site = CompetingSite(1, 4, mail=minimum(1), large=(WORKERS + "min_processors = 4", backlog(60)))
+    assert site.until(200).nodes[0].agent.scheduler.targets["mail"].local.fitness is Fitness.FIT
+
+
 def test_no_room_is_kept_that_never_comes():
     mail = (SINGLE, NO_JOBS)
     large, small = (WORKERS + "min_processors = 4", backlog(60)), (WORKERS, backlog(200))
@@ -130,21 +161,34 @@ def test_the_minimum_is_not_replaced_for_the_built_in_age():
     assert len(site.machines("app")) == 1
 
 
-def test_a_single_worker_starts_elsewhere_when_its_host_is_lost():
-    site = CompetingSite(3, 4, app=(SINGLE, NO_JOBS)).until(60)
-    host_of(site, "app").crash()
-    assert site.until(200).watch("app", 100) == {1}
+@pytest.mark.parametrize("cap", ["max_machines_running = 1", "max_processors_running = 1"])
+def test_a_single_worker_starts_elsewhere_each_time_that_its_host_is_lost(cap):
+    site = CompetingSite(4, 4, app=minimum(1, f"{NO_QUEUE}{cap}\n")).until(60)
+    for at in (200, 440):
+        host_of(site, "app").crash()
+        assert site.until(at).watch("app", 100) == {1}
+
+
+def test_workers_on_a_silent_host_count_towards_the_cap_while_the_minimum_is_met():
+    options = WORKERS + "min_machines_running = 2\nmax_machines_running = 4\nmax_machines_per_factory = 3"
+    site = CompetingSite(2, 4, app=(options, backlog())).until(100)
+    assert site.by_host("app") == [2, 2]
+    site.nodes[0].crash()
+    assert site.watch("app", 200) == {2}
 
 
 @pytest.mark.parametrize("options", [SINGLE, minimum(1)[0]], ids=["capped", "uncapped"])
 def test_a_single_worker_is_not_doubled_while_its_factory_restarts(options):
     site = CompetingSite(3, 4, app=(options, NO_JOBS)).until(60)
-    node = host_of(site, "app")
-    node.tell(Stopping())
-    node.crash()
-    site.until(100)
-    node.boot()
+    restart(site, host_of(site, "app"))
     assert len(site.until(300).machines("app")) == 1
+
+
+def test_a_replacement_for_a_lost_worker_is_not_doubled_while_its_factory_restarts():
+    site = CompetingSite(3, 4, app=minimum(1)).until(60)
+    host_of(site, "app").crash()
+    restart(site, host_of(site.until(400), "app"))
+    assert len(site.until(600).machines("app")) == 2
 
 
 def test_each_half_of_a_split_network_runs_a_single_worker_and_one_leaves_afterwards():

@@ -294,9 +294,15 @@ class Capacity(msgspec.Struct):
             processors = target.claim.processors + target.reservation.processors
         if room.processors <= processors or asked_at < (room.asked_at or math.inf):
             return processors, max(1, target.claim.machines)
-        # A superslot may have to empty, and must not be filled again meanwhile.
-        least = self.host.settings.processors_per_superslot if self._can_join_superslots else 1
+        is_shut_out = self._is_shut_out(target.definition, own, now)
+        least = self.host.settings.processors_per_superslot if is_shut_out else 1
         return max(room.processors, least), room.processors // target.definition.min_processors
+
+    def _is_shut_out(self, target: Target, own: ScheduledTarget | None, now: float) -> bool:
+        """Return whether a target cannot join a superslot that is here, or that `own` would begin."""
+        outlasts = own is not None and own.definition.max_wallclock_seconds > target.max_wallclock_seconds
+        slots = self.superslots()
+        return self._can_join_superslots and (outlasts or not all(one.suits(target, now) for one in slots))
 
     def _waits_for_gpus(self, target: ScheduledTarget, now: float) -> bool:
         """Return whether only GPUs are kept for a target, because they may be in use for hours yet."""

@@ -1,11 +1,12 @@
 """Whether this host is fit for a target. The order of hosts, asking, spare machines and shares go by this.
 
 - A *fit* host takes its usual turns.
-- A *doubted* one has had a machine fail, hang or miss jobs. It gets jobs last, and spare machines move away.
+- A *doubted* one has had a machine fail, hang or miss jobs, or needs the room of the target's minimum for
+  another target. It gets jobs last, and spare machines and the minimum move away.
 - An *unfit* one cannot start the target for a while. It also asks the queue last, adds nothing to the
   target's fair share, and is not kept empty for it. A factory in reserve always counts as unfit.
 
-Lack of room, caps and a busy moment say nothing about fitness.
+Otherwise, lack of room, caps and a busy moment say nothing about fitness.
 """
 
 from __future__ import annotations

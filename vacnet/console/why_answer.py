@@ -252,5 +252,8 @@ def _machines(counts: Sequence[FactoryCounts]) -> str:
 def _able_factories(counts: Sequence[FactoryCounts]) -> str:
     able = [one.factory for one in counts if one.live and one.can and not one.doubted]
     doubted = [one.factory for one in counts if one.live and one.can and one.doubted]
-    groups = {"able to start a machine": able, "last in line after failed or missed jobs": doubted}
+    groups = {
+        "able to start a machine": able,
+        "last in line after failed or missed jobs, or to make room": doubted,
+    }
     return "".join(f"; {words}: {model.summarize_names(names)}" for words, names in groups.items() if names)

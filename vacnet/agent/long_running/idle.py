@@ -57,6 +57,7 @@ class StartUp(msgspec.Struct):
     seconds: float | None = None
     """None until that has been seen."""
     _began_at: float = math.inf
+    _read_at: float = -math.inf
 
     @property
     def is_first(self) -> bool:
@@ -71,6 +72,8 @@ class StartUp(msgspec.Struct):
         """Follow a new answer. An image is pulled only once, and a bare count may hide taken jobs."""
         if taken_at > self._began_at:
             most = RETRY_SECONDS if target.queue or reading.is_exact else target.fizzle_seconds
-            self.seconds, self._began_at = min(most, taken_at - self._began_at), math.inf
+            between_polls = (max(self._began_at, self._read_at) + taken_at) / 2
+            self.seconds, self._began_at = min(most, between_polls - self._began_at), math.inf
         elif reading.is_creating:
             self._began_at = max(self._began_at, reading.answer.at)
+        self._read_at = reading.answer.at

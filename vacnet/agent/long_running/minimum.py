@@ -73,14 +73,22 @@ def _take_over(target: ScheduledTarget, capacity: Capacity, now: float) -> TakeO
 
 
 def move_out_of_the_way(taker: ScheduledTarget, capacity: Capacity, now: float) -> None:
-    """Let another host take over a minimum that keeps a target out. Only one host at a time does so."""
+    """Let another host take over a minimum that keeps a target off the only hosts that it can use.
+
+    Only one host at a time does so.
+    """
     if fits_beside_minimums(taker, capacity) or not capacity.processors_possible(taker):
         return
-    possible = {one.factory for one in taker.space.others() if one.live and one.row.processors_possible}
+    possible = _other_possible_hosts(taker)
+    if any(tickets.lot(factory) < tickets.lot(taker.claim.factory) for factory in possible):
+        return
     for target in (one for one in capacity.occupants() if one is not taker and own_minimum(one)):
-        others = possible & minimum_by_host(target).keys()
-        if all(tickets.lot(taker.claim.factory) < tickets.lot(factory) for factory in others):
+        if _other_possible_hosts(target) and possible <= minimum_by_host(target).keys():
             target.local.self_check.doubt(now)
+
+
+def _other_possible_hosts(target: ScheduledTarget) -> set[str]:
+    return {one.factory for one in target.space.others() if one.live and one.row.processors_possible}
 
 
 def fits_beside_minimums(taker: ScheduledTarget, capacity: Capacity) -> bool:

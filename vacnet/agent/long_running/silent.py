@@ -6,6 +6,7 @@ import math
 
 import msgspec
 
+from vacnet.config.model import Target
 from vacnet.decide.target_status import TargetStatus
 
 SILENT_SECONDS = 60.0
@@ -16,19 +17,31 @@ class SilentWorkers(msgspec.Struct):
     """Those of one target."""
 
     lost: int = 0
-    """So many no longer count. That is no more than the minimum, which has to run in any case."""
+    """So many no longer count towards the caps: just enough to let the minimum run."""
+    expected_back: int = 0
+    """So many still count towards the minimum."""
     lost_at: float = math.inf
-    """When those follow whose hosts have fallen silent last."""
+    """When those stop counting whose hosts have fallen silent last."""
     _count: int = 0
-
-    @property
-    def expected_back(self) -> int:
-        return self._count - self.lost
+    _overdue: int = 0
 
     def follow(self, status: TargetStatus, now: float) -> None:
-        before, self._count = self._count, min(status.machines_silent, status.target.min_machines_running)
+        minimum = status.target.min_machines_running
+        before, self._count = self._count, status.machines_silent if minimum else 0
         if self._count > before:
             self.lost_at = now + SILENT_SECONDS
         if now >= self.lost_at:
-            self.lost, self.lost_at = self._count, math.inf
-        self.lost = min(self.lost, self._count)
+            self._overdue, self.lost_at = self._count, math.inf
+        self._overdue = min(self._overdue, self._count)
+        self.expected_back = min(minimum, self._count - self._overdue)
+        self.lost = self._overdue and int(max(0, self._overdue - _room_beside_minimum(status.target)))
+
+
+def _room_beside_minimum(target: Target) -> float:
+    """Return how many workers of any size the caps allow in addition to the minimum."""
+    minimum, room = target.min_machines_running, math.inf
+    if target.max_machines_running:
+        room = target.max_machines_running - minimum
+    if most := target.max_processors_running:
+        room = min(room, (most - minimum * target.min_processors) // target.max_processors)
+    return max(0, room)

@@ -196,11 +196,13 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
         count = choice.drop_useless(wanted)
         if not (count and (choice.chosen or leaving)):
             return Leavers()
-        seconds = WAIT_SECONDS if self.takes_turns else 0.0
+        leavers = Leavers(count, choice.chosen, leaving, [one for one in choice.chosen if one in idle])
         if is_slice:
             party = self.standings.party(self.taker, self.resource)
-            seconds = self.standings.round_of(self.resource).slice_of(party)
-        return Leavers(count, choice.chosen, leaving, [one for one in choice.chosen if one in idle], seconds)
+            leavers.slice_seconds = self.standings.round_of(self.resource).slice_of(party)
+        elif self.takes_turns and leavers.working:
+            leavers.slice_seconds = WAIT_SECONDS
+        return leavers
 
 
 class _Choice(msgspec.Struct):

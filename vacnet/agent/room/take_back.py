@@ -20,6 +20,7 @@ import msgspec
 from vacnet.agent import spares
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
+from vacnet.agent.demand_source import TakeOver
 from vacnet.agent.events import AskToLeave, StopMachine
 from vacnet.agent.long_running.minimum import move_out_of_the_way
 from vacnet.agent.room.givers import GUESS_SECONDS, Givers, Leavers
@@ -183,7 +184,9 @@ class TakeBack(msgspec.Struct, dict=True):
         else:
             room.behind = frozenset(room.others_since(-math.inf))
         wanted = min(short, placement.startable(status, self.space_processors, factory))
-        free = sum(report.row.can_start for report in target.space.others() if report.live)
+        others = [report.row for report in target.space.others() if report.live]
+        takes_over = target.space.source.takes_over is TakeOver.FROM_DOUBTED
+        free = sum(row.can_start for row in others if not (takes_over and row.doubted))
         needed = wanted - sum(awaiting.values()) // target.definition.min_processors - free
         announced = room.processors // target.definition.min_processors
         return min(needed, announced) if announced and self.rules.knows_demand else needed
