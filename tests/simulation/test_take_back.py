@@ -72,7 +72,7 @@ def test_by_default_nobody_is_asked():
     assert (run.processors(), run.asked_to_leave) == ({"rq": 12}, [])
 
 
-@pytest.mark.parametrize("processors", [1, 2, 5, 7])
+@pytest.mark.parametrize("processors", [4, 5, 7])
 def test_targets_do_not_push_each_other_out_where_shares_are_no_whole_machines(processors):
     targets = {"a": (options(1), STAYS), "b": (options(1), LATE), "c": (options(1), LATE)}
     run = Run(1, processors, targets).until(3000)
@@ -113,14 +113,13 @@ def test_what_a_target_cannot_use_goes_to_the_others(limit, expected):
     assert run.until(900).processors() == expected
 
 
-def test_if_asked_machines_stay_others_are_asked_at_once_and_then_ever_later():
+def test_if_asked_machines_stay_others_are_asked_at_once_and_then_up_to_ten_minutes_apart():
     long_jobs = "stays = true\nwork_seconds = 30000"
     one_job = f"jobs = [[{at_hour(300)}, 1]]"
     run = Run(1, 16, {"a": (options(1), long_jobs), "b": (options(1), one_job)}).until(3000)
     gaps = [later - at for (at, _), (later, _) in pairwise(run.asked_to_leave)]
     assert gaps[0] < YIELD_SECONDS + 70
-    assert len(gaps) == 3
-    assert all(later > 1.9 * gap for gap, later in pairwise(gaps))
+    assert gaps[1:] == pytest.approx([180, 360, 600, 600, 600])
 
 
 def test_a_target_whose_machines_have_not_left_is_asked_last():

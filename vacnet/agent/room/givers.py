@@ -158,6 +158,12 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
         ]
 
     @property
+    def leave_seconds(self) -> float:
+        """The least time that a working machine of this host would get to leave."""
+        willing = (other for other, one in self.machines if _is_willing(other, one))
+        return min((one.definition.yield_seconds for one in willing), default=0)
+
+    @property
     def is_room_coming(self) -> bool:
         """Whether the machines that were ever asked leave enough, however long their jobs take."""
         asked = [pair for pair in self.machines if pair[1].leave_by is not None]

@@ -165,7 +165,7 @@ class TakeBack(msgspec.Struct, dict=True):
 
     def _choose(self, target: ScheduledTarget, givers: Givers, short: int, *, only_idle: bool) -> Leavers:
         """Choose who leaves. Hosts that have long waited for a job to end do not keep this one from it."""
-        patience = placement.MARGIN_SECONDS if givers.is_urgent else math.inf
+        patience = givers.leave_seconds + placement.MARGIN_SECONDS if givers.is_urgent else math.inf
         needed = 0 if only_idle else self._needed(target, short, patience)
         for_idle = self._needed(target, short, GUESS_SECONDS) if givers.idle else 0
         return givers.choose(needed, for_idle)
