@@ -15,6 +15,7 @@ from tests.simulation.competing_site import (
     memory,
 )
 from vacnet.agent import members, readiness
+from vacnet.decide import tickets
 
 pytestmark = pytest.mark.medium
 
@@ -84,6 +85,13 @@ def test_machines_for_one_job_each_share_the_memory_too():
     assert mean(small_ones) == pytest.approx(16, abs=3)
 
 
+def test_machines_for_one_job_each_are_drawn_by_their_shares_of_the_memory():
+    large, small = ((ONE_JOB_EACH + memory(gib), backlog(seconds=60)) for gib in (4, 1))
+    site = CompetingSite(1, 16, large=large, small=small)
+    large_ones = [site.until(at).workers("large") for at in range(200, 600, 10)]
+    assert mean(large_ones) == pytest.approx(4, abs=1.2)
+
+
 def test_under_older_rules_shares_count_only_processors(monkeypatch):
     for module in (members, readiness):
         monkeypatch.setattr(module, "RULE_VERSION", 5)
@@ -108,6 +116,16 @@ def test_eight_quiet_queues_on_four_processors_wait_only_seconds():
     assert max(max(site.waits(f"q{number}")) for number in range(8)) < 30
 
 
+def test_only_the_first_host_in_the_order_gives_up_workers_if_it_has_as_many_as_are_idle():
+    video = (with_share(WORKERS, 100), jobs((0, 12), seconds=3000))
+    site = CompetingSite(6, 2, video=video, mail=(WORKERS, backlog(100))).until(90)
+    workers = [one for node in site.nodes for one in node.workers.values()]
+    for worker in sorted(workers, key=lambda one: tickets.lot(one.factory))[:2]:
+        site.space.workloads["video"]._job_done(worker)
+    assert len(site.until(160).requests()) == 2
+    assert site.workers("mail") == 2
+
+
 def test_a_worker_that_is_still_starting_does_not_give_way():
     slow = (GPU + "fizzle_seconds = 60", jobs((0, 1), (100, 2), seconds=1, boot=40))
     site = CompetingSite(1, 8, gpus=2, slow=slow, other=(GPU, backlog(110)))
@@ -129,12 +147,13 @@ def test_a_busy_worker_that_seemed_idle_finishes_its_job_and_another_is_asked_wi
 def test_an_idle_worker_gives_way_although_another_host_awaits_the_end_of_a_long_job():
     targets = {
         "video": (WORKERS + "max_machines_per_factory = 2\nmin_processors = 1", jobs((0, 2), seconds=3000)),
-        "short": (WORKERS, jobs((30, 1), seconds=100)),
+        "short": (WORKERS, jobs((30, 1), seconds=3000)),
         "mail": (WORKERS, jobs((60, 1), seconds=1)),
     }
-    site = CompetingSite(1, 2, more_hosts="processors = 1", **targets).until(220)
-    done_at = site.machines("short")[0].ended
-    assert site.space.workloads["mail"].queue.taken_at[0] < min(done_at + 5, 195)
+    site = CompetingSite(1, 2, more_hosts="processors = 1", **targets).until(80)
+    assert len(site.requests()) == 1
+    site.space.workloads["short"]._job_done(*site.nodes[1].workers.values())
+    assert site.until(95).jobs_started("mail") == 1
 
 
 def test_a_trickle_that_had_to_wait_keeps_its_idle_worker_beside_a_backlog():
@@ -145,7 +164,7 @@ def test_a_trickle_that_had_to_wait_keeps_its_idle_worker_beside_a_backlog():
 
 
 def test_two_trickles_do_not_push_each_other_out_beside_a_backlog():
-    trickles = {name: (WORKERS, trickle(240, 1)) for name in ("mail", "hooks")}
+    trickles = {name: (WORKERS, trickle(120, 1)) for name in ("mail", "hooks")}
     site = CompetingSite(1, 8, video=(WORKERS, backlog(seconds=30)), **trickles).until(600)
     assert len(site.until(1200).machines("mail", since=600)) <= 1
 
@@ -195,6 +214,13 @@ def test_a_job_that_nobody_takes_costs_a_backlog_little_of_the_gpu():
     assert site.jobs_started("good") > 95
 
 
+def test_no_worker_is_sent_away_for_a_job_that_nobody_takes():
+    stuck = (ONE_JOB_EACH + "gpus = 1", jobs((0, 1), seconds=1, more="stuck_jobs = 1"))
+    site = CompetingSite(1, 8, gpus=1, stuck=stuck, good=(GPU, backlog(30, seconds=30))).until(2000)
+    assert site.workers("good") == 1
+    assert site.requests() == []
+
+
 def test_the_longest_wait_ends_first_although_jobs_take_minutes():
     names = ["one", "two", "three"]
     site = CompetingSite(1, 8, gpus=1, **dict.fromkeys(names, (GPU, backlog(seconds=240)))).until(7000)
@@ -204,11 +230,25 @@ def test_the_longest_wait_ends_first_although_jobs_take_minutes():
     assert order[3:] == order[:-3]
 
 
+def test_the_longest_wait_ends_first_whatever_the_order_of_the_targets():
+    arrivals = {"a": 60, "b": 40, "c": 20, "d": 0}
+    site = CompetingSite(1, 8, gpus=1, **{name: (GPU, backlog(at)) for name, at in arrivals.items()})
+    site.until(1100)
+    assert sorted(arrivals, key=lambda name: site.machines(name)[0].began) == ["d", "c", "b", "a"]
+
+
 def test_a_worker_for_a_whole_host_takes_turns_with_small_ones():
     whole = (WORKERS + "min_processors = 4", backlog(100))
     site = CompetingSite(1, 4, small=(WORKERS, backlog()), whole=whole).until(3700)
     assert max(site.longest_gap("small"), site.longest_gap("whole")) < 1000
     assert site.jobs_started("small") > 3 * site.jobs_started("whole")
+
+
+def test_no_room_is_kept_for_a_large_worker_while_it_rests():
+    small, whole = (ONE_JOB_EACH, backlog(seconds=30)), (WORKERS + "min_processors = 4", backlog(100))
+    site = CompetingSite(1, 4, small=small, whole=whole).until(2100)
+    first, second, *_ = site.machines("whole")
+    assert second.began - first.ended > 800
 
 
 def test_a_large_worker_gets_its_turn_although_those_in_its_way_are_within_their_shares():
