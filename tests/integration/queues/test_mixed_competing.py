@@ -50,7 +50,7 @@ class MixedSite:
         self.old, self.new = site.cleanup.enter_context(self.space).members
         start_from(OLD.commit, self.old, site.directory)
         self.space.start()
-        assert self.new.space().rule_version == OLD.rule_version
+        self.wait(lambda: self.new.space().rule_version == OLD.rule_version, "the old rules apply")
 
     def add_backlog(self, target):
         for _ in range(JOBS):
