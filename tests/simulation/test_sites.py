@@ -68,6 +68,12 @@ def test_no_queue_starves_beside_others(name):
     assert SITES[name].missed(verdict) == [], msgspec.json.encode(verdict)
 
 
+def test_kept_room_is_used_although_another_target_has_asked_for_room_there_since():
+    seed = 52848  # a target with short jobs asks on the host that is emptying for a large one
+    site = drawn(seed)["drawn-queues-8"]
+    assert site.missed(Judge(site.site(), seed).run()) == []
+
+
 def test_every_site_can_be_simulated():
     for site in (*SITES.values(), *(site for seed in range(20) for site in drawn(seed).values())):
         assert site.site().processors

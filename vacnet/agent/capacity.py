@@ -284,7 +284,7 @@ class Capacity(msgspec.Struct):
     ) -> tuple[int, int]:
         """Return the processors and machines of a target's claim and room that `own` has to leave free.
 
-        Room that was asked for goes before what is kept or asked for later.
+        Whichever room was kept or asked for first goes first. Otherwise each would wait for the other.
         """
         asked_at = math.inf if own is None or own.awaited.asked_at is None else own.awaited.asked_at
         processors, room = target.processors_claimed, target.awaited
@@ -292,7 +292,9 @@ class Capacity(msgspec.Struct):
             processors = target.claim.processors
         elif target.is_behind and target.claim.processors:  # its reservation outlasts this claim
             processors = target.claim.processors + target.reservation.processors
-        if room.processors <= processors or asked_at < (room.asked_at or math.inf):
+        kept_at = (own and own.reservation.kept_at) or math.inf
+        is_later = asked_at < (room.asked_at or math.inf) or kept_at < (room.asked_at or -math.inf)
+        if room.processors <= processors or is_later:
             return processors, max(1, target.claim.machines)
         is_shut_out = self._is_shut_out(target.definition, own, now)
         least = self.host.settings.processors_per_superslot if is_shut_out else 1
