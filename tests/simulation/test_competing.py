@@ -279,6 +279,14 @@ def test_a_superslot_is_emptied_for_a_target_that_cannot_join_it():
     assert site.until(200).jobs_started("second") > 0
 
 
+def test_room_is_made_if_the_free_processors_are_spread_over_superslots():
+    small = (WORKERS + "max_machines_running = 2", backlog())
+    later = (WORKERS + "max_machines_running = 2\nmax_wallclock_seconds = 7200", backlog(30))
+    large = (WORKERS + "min_processors = 4", backlog(60))
+    site = CompetingSite(1, "8\nprocessors_per_superslot = 4", small=small, later=later, large=large)
+    assert site.until(1100).jobs_started("large") > 0
+
+
 def test_a_target_that_waits_for_a_gpu_keeps_no_superslot_that_it_could_join():
     targets = {
         "long": (GPU, backlog(seconds=6000)),

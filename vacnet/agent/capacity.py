@@ -296,15 +296,16 @@ class Capacity(msgspec.Struct):
         is_later = asked_at < (room.asked_at or math.inf) or kept_at < (room.asked_at or -math.inf)
         if room.processors <= processors or is_later:
             return processors, max(1, target.claim.machines)
-        is_shut_out = self._is_shut_out(target.definition, own, now)
-        least = self.host.settings.processors_per_superslot if is_shut_out else 1
-        return max(room.processors, least), room.processors // target.definition.min_processors
+        return self._awaited_against(own, target, now), room.processors // target.definition.min_processors
 
-    def _is_shut_out(self, target: Target, own: ScheduledTarget | None, now: float) -> bool:
-        """Return whether a target cannot join a superslot that is here, or that `own` would begin."""
-        outlasts = own is not None and own.definition.max_wallclock_seconds > target.max_wallclock_seconds
-        slots = self.superslots()
-        return self._can_join_superslots and (outlasts or not all(one.suits(target, now) for one in slots))
+    def _awaited_against(self, own: ScheduledTarget | None, target: ScheduledTarget, now: float) -> int:
+        """Return the awaited processors. A target that cannot join a superslot awaits a new one."""
+        taker, processors = target.definition, target.awaited.processors
+        blocked = sum(slot.useless_to(taker, now) for slot in self.superslots())
+        outlasts = own is not None and own.definition.max_wallclock_seconds > taker.max_wallclock_seconds
+        if blocked or (outlasts and self._can_join_superslots):
+            return blocked + max(processors, self.host.settings.processors_per_superslot)
+        return processors
 
     def _waits_for_gpus(self, target: ScheduledTarget, now: float) -> bool:
         """Return whether only GPUs are kept for a target, because they may be in use for hours yet."""
@@ -356,9 +357,9 @@ class Capacity(msgspec.Struct):
     def machines_that_fit(
         self, target: ScheduledTarget, room: Resources, gone: Iterable[OwnMachine], now: float
     ) -> int:
-        """Return how many machines fit into the room that others leave, outside unsuitable superslots."""
+        """Return how many machines fit into the room that others leave, less what superslots block."""
         slots = self.superslots(without={*(one.uuid for one in gone), *self.epilogs})
-        blocked = sum(slot.processors for slot in slots if not slot.suits(target.definition, now))
+        blocked = sum(slot.useless_to(target.definition, now) for slot in slots)
         return placement.machines_that_fit(
             target.definition, replace(room, processors=room.processors - blocked)
         )

@@ -455,7 +455,9 @@ class Scheduler:
 
     def _choose(self, ready: Sequence[ScheduledTarget], members: CountedMembers, now: float) -> Choice | None:
         """Pick one of the targets that are ready, at random by share, and claim or start it."""
-        draws = Draws(self.capacity, members, self.rng, self.pause, self.space_processors, now)
+        draws = Draws(
+            self.capacity, members, self.rng, self.pause, self.space_processors, self.space_capacity, now
+        )
         if draws.has_room_for_all(ready, self.space_free):
             return self._start_turn(ready, draws, now)
         if now < self.next_choice_at:

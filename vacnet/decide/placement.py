@@ -182,6 +182,10 @@ class Superslot(msgspec.Struct, frozen=True):
     def suits(self, target: Target, now: float) -> bool:
         return target.min_wallclock_seconds <= self.deadline_at - now <= target.max_wallclock_seconds
 
+    def useless_to(self, target: Target, now: float) -> int:
+        """Return how many of its free processors a target cannot use."""
+        return self.processors % target.min_processors if self.suits(target, now) else self.processors
+
 
 class Placement(msgspec.Struct, frozen=True):
     """The room that a machine would get on this host, and its deadline."""

@@ -35,6 +35,11 @@ def test_a_site_survives_a_storm(number):
     assert failure_of(draw(number)) == ""
 
 
+@pytest.mark.slow
+def test_workers_do_not_flap_beside_machines_for_one_job_each():
+    assert failure_of(draw(533686686)) == ""
+
+
 def test_those_storms_have_every_kind_of_fault_on_sites_where_it_matters():
     plans = [draw(seed) for seed in QUICK]
     assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind)
