@@ -294,9 +294,12 @@ class Capacity(msgspec.Struct):
             processors = target.claim.processors + target.reservation.processors
         kept_at = (own and own.reservation.kept_at) or math.inf
         is_later = asked_at < (room.asked_at or math.inf) or kept_at < (room.asked_at or -math.inf)
-        if room.processors <= processors or is_later:
-            return processors, max(1, target.claim.machines)
-        return self._awaited_against(own, target, now), room.processors // target.definition.min_processors
+        machines = max(1, target.claim.machines)
+        if is_later or not room.processors:
+            return processors, machines
+        if room.processors > processors:
+            machines = room.processors // target.definition.min_processors
+        return max(processors, self._awaited_against(own, target, now)), machines
 
     def _awaited_against(self, own: ScheduledTarget | None, target: ScheduledTarget, now: float) -> int:
         """Return the awaited processors. A target that cannot join a superslot awaits a new one."""
