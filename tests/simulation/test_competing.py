@@ -287,6 +287,14 @@ def test_room_is_made_if_the_free_processors_are_spread_over_superslots():
     assert site.until(1100).jobs_started("large") > 0
 
 
+def test_no_worker_begins_a_superslot_in_room_that_a_probe_has_claimed():
+    options = PILOTS + "min_processors = 2\nmax_wallclock_seconds = 7200\nclaim_wait_seconds = 3"
+    targets = {"workers": (WORKERS, backlog()), "pilots": (options, "empty_hours = [[0, 9]]")}
+    site = CompetingSite(2, "3\nprocessors_per_superslot = 4", **targets).until(1300)
+    assert len(site.machines("pilots", since=100)) == 1
+    assert len(site.requests()) == 3
+
+
 def test_a_target_that_waits_for_a_gpu_keeps_no_superslot_that_it_could_join():
     targets = {
         "long": (GPU, backlog(seconds=6000)),

@@ -294,16 +294,17 @@ class Capacity(msgspec.Struct):
             processors = target.claim.processors + target.reservation.processors
         kept_at = (own and own.reservation.kept_at) or math.inf
         is_later = asked_at < (room.asked_at or math.inf) or kept_at < (room.asked_at or -math.inf)
-        machines = max(1, target.claim.machines)
-        if is_later or not room.processors:
-            return processors, machines
-        if room.processors > processors:
-            machines = room.processors // target.definition.min_processors
-        return max(processors, self._awaited_against(own, target, now)), machines
+        awaited = 0 if is_later else room.processors
+        machines = (
+            awaited // target.definition.min_processors if awaited > processors else target.claim.machines
+        )
+        if awaited or (target.claim.processors and own is not None and own.has_long_running):
+            needed = max(awaited, target.claim.processors)
+            processors = max(processors, self._with_superslot(own, target.definition, needed, now))
+        return processors, max(1, machines)
 
-    def _awaited_against(self, own: ScheduledTarget | None, target: ScheduledTarget, now: float) -> int:
-        """Return the awaited processors. A target that cannot join a superslot awaits a new one."""
-        taker, processors = target.definition, target.awaited.processors
+    def _with_superslot(self, own: ScheduledTarget | None, taker: Target, processors: int, now: float) -> int:
+        """Return the processors, with a new superslot if the taker could not join those of the others."""
         blocked = sum(slot.useless_to(taker, now) for slot in self.superslots())
         outlasts = own is not None and own.definition.max_wallclock_seconds > taker.max_wallclock_seconds
         if blocked or (outlasts and self._can_join_superslots):

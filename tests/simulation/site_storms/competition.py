@@ -35,13 +35,18 @@ def check_competition(storm):
             else:
                 require(now <= at + limit, "starved", f"{name} has started no job for {limit:.0f} s")
     requests = sum(at > storm.clock.now - limit for at in storm.worker_checks.gave_way_at)
-    turns = 2 * len(rivals)  # in so long a time; each may send several small workers away
-    require(
-        requests <= turns * max((_largest_part(one, rivals) for one in rivals), default=0),
-        "flapping",
-        f"{requests} requests",
-    )
+    require(requests <= _most_requests(storm, rivals), "flapping", f"{requests} requests")
     _check_minimum(storm)
+
+
+def _most_requests(storm, rivals):
+    """Each rival may get two turns, and each other target one probe. A turn may empty a superslot."""
+    if not rivals:
+        return 0
+    slot = max(one.settings.processors_per_superslot for one in storm.nodes.values())
+    largest = max(slot, *(_largest_part(one, rivals) for one in rivals))
+    others = [one for one in storm.targets.values() if one not in rivals]
+    return 2 * len(rivals) * largest + sum(max(slot, _largest_part(one, rivals)) for one in others)
 
 
 def _largest_part(target, rivals):
