@@ -5,7 +5,6 @@ from statistics import mean
 import pytest
 
 from tests.simulation.competing_site import (
-    NO_JOBS,
     ONE_JOB_EACH,
     PILOTS,
     WORKERS,
@@ -20,6 +19,8 @@ from vacnet.decide import tickets
 pytestmark = pytest.mark.medium
 
 GPU = WORKERS + "gpus = 1\n"
+JOINS = ONE_JOB_EACH + "yield_seconds = 60\nmin_wallclock_seconds = 600\n"
+STAYS = backlog(more="stays = true")
 SELDOM_POLLED = WORKERS + "work_seconds = 60\n"
 UNCOUNTED = "counts_running = false"
 
@@ -274,33 +275,31 @@ def test_a_large_target_does_not_keep_the_room_that_it_has_just_given_up():
 
 
 def test_a_superslot_is_emptied_for_a_target_that_cannot_join_it():
-    short_lived = (WORKERS + "max_wallclock_seconds = 7200\nmax_machines_running = 1", backlog(100))
-    site = CompetingSite(1, "8\nprocessors_per_superslot = 4", first=(WORKERS, backlog()), second=short_lived)
-    assert site.until(200).jobs_started("second") > 0
+    second = (WORKERS + "max_machines_running = 1", backlog(100))
+    site = CompetingSite(1, "8\nprocessors_per_superslot = 4", first=(JOINS, STAYS), second=second)
+    assert site.until(240).jobs_started("second") > 0
+
+
+def test_long_running_workers_stay_out_of_superslots_and_do_not_flap():
+    targets = {"workers": (WORKERS, backlog(seconds=30)), "ci": (with_share(ONE_JOB_EACH, 4), backlog(60))}
+    site = CompetingSite(1, "15\nprocessors_per_superslot = 4", **targets).until(900)
+    assert site.requests(since=300) == []
+    assert site.workers("workers") == 3
 
 
 def test_room_is_made_if_the_free_processors_are_spread_over_superslots():
-    small = (WORKERS + "max_machines_running = 2", backlog())
-    later = (WORKERS + "max_machines_running = 2\nmax_wallclock_seconds = 7200", backlog(30))
-    large = (WORKERS + "min_processors = 4", backlog(60))
+    small = (JOINS + "max_machines_running = 2", STAYS)
+    later = (JOINS + "max_machines_running = 2\nmax_wallclock_seconds = 7200", STAYS)
+    large = (JOINS + "min_processors = 4", backlog(60))
     site = CompetingSite(1, "8\nprocessors_per_superslot = 4", small=small, later=later, large=large)
     assert site.until(1100).jobs_started("large") > 0
 
 
-def test_no_worker_begins_a_superslot_in_room_that_a_probe_has_claimed():
-    options = PILOTS + "min_processors = 2\nmax_wallclock_seconds = 7200\nclaim_wait_seconds = 3"
-    targets = {"workers": (WORKERS, backlog()), "pilots": (options, "empty_hours = [[0, 9]]")}
-    site = CompetingSite(2, "3\nprocessors_per_superslot = 4", **targets).until(1300)
-    assert len(site.machines("pilots", since=100)) == 1
-    assert len(site.requests()) == 3
-
-
 def test_a_target_that_waits_for_a_gpu_keeps_no_superslot_that_it_could_join():
     targets = {
-        "long": (GPU, backlog(seconds=6000)),
-        "waiting": (GPU, backlog(60)),
-        "mail": (WORKERS, jobs((1200, 1))),
-        "short-lived": (WORKERS + "max_wallclock_seconds = 7200", NO_JOBS),
+        "long": (JOINS + "gpus = 1", backlog(seconds=6000)),
+        "waiting": (JOINS + "gpus = 1", backlog(60)),
+        "mail": (JOINS, jobs((1200, 1))),
     }
     site = CompetingSite(1, "8\nprocessors_per_superslot = 8", gpus=1, **targets)
     assert site.until(1230).jobs_started("mail") == 1

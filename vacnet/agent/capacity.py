@@ -195,6 +195,7 @@ class Capacity(msgspec.Struct):
 
     def settings_changed(self) -> None:
         offered = [target.definition for target in self.targets.values() if target.has_share]
+        offered = [target for target in offered if not target.is_long_running]
         longest = max((target.max_wallclock_seconds for target in offered), default=0)
         self._can_join_superslots = any(target.min_wallclock_seconds < longest for target in offered)
 
@@ -298,9 +299,8 @@ class Capacity(msgspec.Struct):
         machines = (
             awaited // target.definition.min_processors if awaited > processors else target.claim.machines
         )
-        if awaited or (target.claim.processors and own is not None and own.has_long_running):
-            needed = max(awaited, target.claim.processors)
-            processors = max(processors, self._with_superslot(own, target.definition, needed, now))
+        if awaited:
+            processors = max(processors, self._with_superslot(own, target.definition, awaited, now))
         return processors, max(1, machines)
 
     def _with_superslot(self, own: ScheduledTarget | None, taker: Target, processors: int, now: float) -> int:

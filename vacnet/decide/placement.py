@@ -180,7 +180,8 @@ class Superslot(msgspec.Struct, frozen=True):
     """Free processors."""
 
     def suits(self, target: Target, now: float) -> bool:
-        return target.min_wallclock_seconds <= self.deadline_at - now <= target.max_wallclock_seconds
+        has_time = target.min_wallclock_seconds <= self.deadline_at - now <= target.max_wallclock_seconds
+        return has_time and not target.is_long_running
 
     def useless_to(self, target: Target, now: float) -> int:
         """Return how many of its free processors a target cannot use."""
@@ -195,10 +196,14 @@ class Placement(msgspec.Struct, frozen=True):
 
 
 def superslots(machines: Iterable[Allocation], size: int) -> tuple[Superslot, ...]:
-    """Return the superslots that have free processors, earliest deadline first."""
+    """Return the superslots that have free processors, earliest deadline first.
+
+    Long-running workers are in none: they do not end by a deadline, but leave when they are asked.
+    """
     taken: Counter[float] = Counter()
     for machine in machines:
-        taken[machine.ends_at] += machine.processors
+        if not machine.target.is_long_running:
+            taken[machine.ends_at] += machine.processors
     free = ((at, -count % size) for at, count in sorted(taken.items()) if math.isfinite(at))
     return tuple(Superslot(at, processors) for at, processors in free if processors)
 
