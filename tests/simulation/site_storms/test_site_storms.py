@@ -40,6 +40,11 @@ def test_workers_do_not_flap_beside_machines_for_one_job_each():
     assert failure_of(draw(533686686)) == ""
 
 
+@pytest.mark.medium
+def test_a_probe_does_not_wait_ever_longer_for_the_room_of_spare_workers():
+    assert failure_of(draw(5209810)) == ""
+
+
 def test_those_storms_have_every_kind_of_fault_on_sites_where_it_matters():
     plans = [draw(seed) for seed in QUICK]
     assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind)

@@ -121,6 +121,11 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
             for one in (spares.idle_machines(giver) or may_give_way(giver, now))[: giver.demand.spare]
         ]
 
+    @property
+    def is_probe_in_spare_room(self) -> bool:
+        """Whether the taker's jobs are not counted, and spare machines leave enough room for its probe."""
+        return not self.taker.demand.is_known and bool(self.spare) and self.fitting(self.spare) > 0
+
     def idle_in_space(self, giver: ScheduledTarget) -> int:
         """Return how many idle workers of a target give way to the taker."""
         demand = self.taker.demand

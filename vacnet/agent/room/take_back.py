@@ -155,8 +155,8 @@ class TakeBack(msgspec.Struct, dict=True):
         if not self.rules.knows_demand:
             return placement.PATIENCE_SECONDS
         failures = status.window.streak if status.state is WindowState.PROBING else status.uncontradicted
-        if failures > 1 and not givers.machines_due:  # only machines without a job would give way
-            return placement.PATIENCE_SECONDS
+        if failures > 1 and (not givers.machines_due or givers.is_probe_in_spare_room):
+            return placement.PATIENCE_SECONDS  # only machines without a job would give way
         if failures > 1:
             return min(
                 placement.PATIENCE_SECONDS_MAX, placement.PATIENCE_SECONDS * 2.0 ** min(failures - 1, 30)
