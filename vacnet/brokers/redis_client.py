@@ -35,6 +35,10 @@ class _Snapshot(msgspec.Struct, frozen=True):
     """Hashes of the first and the last job of each list that has any."""
     held: int
 
+    @property
+    def is_empty(self) -> bool:
+        return not (self.held or any(self.lengths.values()))
+
     def has_moved_since(self, old: _Snapshot, *, was_written: bool) -> bool:
         """Whether more has happened than arrivals, which lengthen a list and leave one end as it was."""
         ends = ((self.ends[key], old.ends[key]) for key in self.ends.keys() & old.ends.keys())
@@ -148,6 +152,7 @@ class RedisClient(Client):
         generation = pipeline.generation
         is_replica = await pipeline.check_role()
         self._layout.reads_jobs = time.monotonic() >= self._unread_until
+        self._layout.was_unused = self._was_unused()
         lengths, was_written = await self._read_lists()
         jobs = await self._layout.count(lengths, time.time())
         last, self._last = self._last, _Snapshot(lengths, await self._ends(lengths), jobs.held)
@@ -155,6 +160,10 @@ class RedisClient(Client):
         running = None if jobs.running is None else jobs.running + min(jobs.for_later, 1)
         self._generation, self._was_gap_reported = generation, False
         return Count(jobs.waiting, running, has_moved, is_replica)
+
+    def _was_unused(self) -> bool:
+        """Return whether the last count was empty, and was made on the shared connection too."""
+        return self.is_shared and self._generation is not None and bool(self._last and self._last.is_empty)
 
     async def _ends(self, lengths: dict[str, int]) -> dict[str, tuple[int, int]]:
         keys = [key for key, length in lengths.items() if length and self._layout.reads_jobs]

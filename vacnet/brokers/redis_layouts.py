@@ -69,6 +69,8 @@ class Layout:
     """False while the jobs themselves are too large to be read."""
     guesses_keys = True
     """False after an error: a key that only some applications use for jobs may hold something else."""
+    was_unused = False
+    """Whether the queue has no workers of the space, and had no jobs of any kind at the last count."""
 
     def __init__(self, queue: Queue, server: Server, run: Run) -> None:
         prefix = queue.prefix or self.usual_prefix
@@ -109,6 +111,8 @@ class Layout:
 # --- Celery -----------------------------------------------------------------------------------------
 
 _SEPARATOR = "\x06\x16"
+_UNUSED_SECONDS = 30.0
+"""How often held tasks are read for a queue that is not in use. Only foreign workers could hold its tasks."""
 
 
 class _Headers(msgspec.Struct):
@@ -195,7 +199,8 @@ class Celery(Layout):
 
     async def count(self, lengths: Mapping[str, int], _now: float, /) -> Jobs:
         ready = sum(lengths.values())
-        held = await self._reader.read(self._run) if self.reads_jobs else None
+        max_age_seconds = _UNUSED_SECONDS if self.was_unused and not ready else 0.0
+        held = await self._reader.read(self._run, max_age_seconds) if self.reads_jobs else None
         if held is None:
             return Jobs(ready)
         routes = held.routes_to(self._names)

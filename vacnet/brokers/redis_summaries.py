@@ -29,7 +29,7 @@ class SummaryReader(ABC, Generic[T]):
         self._prefix = prefix
         self._summary: T | None = None
         self._valid_until = -math.inf
-        """Who asked before this time gets `_summary`. Nobody gets one that is older than the question."""
+        """Who asked before this time gets `_summary`."""
         self._reading: asyncio.Event | None = None
         """Is set when the read that is under way ends."""
 
@@ -39,9 +39,9 @@ class SummaryReader(ABC, Generic[T]):
         key = cls, server.host, server.port, server.socket, server.user, server.database, prefix
         return cast("Self", _shared.setdefault(key, cls(prefix)))
 
-    async def read(self, run: Run) -> T | None:
+    async def read(self, run: Run, max_age_seconds: float = 0.0) -> T | None:
         """Return the summary, or None while the jobs are too large. One caller reads for all who wait."""
-        asked_at = time.monotonic()
+        asked_at = time.monotonic() - max_age_seconds
         while self._valid_until <= asked_at:
             await (self._reading.wait() if self._reading else self._renew(run))
         return self._summary

@@ -1,6 +1,7 @@
 """Queues without workers share one connection to a real Redis."""
 
 import asyncio
+import json
 import re
 import signal
 from unittest.mock import Mock
@@ -79,6 +80,36 @@ async def test_an_empty_queue_costs_few_commands_and_no_round_trip(queue, redis,
     await count_all(*queues)
     assert statistic(redis, "total_commands_processed") < (commands_each + 1) * MANY
     assert statistic(redis, "total_reads_processed") < MANY
+
+
+def hold_task(redis, name):
+    redis.run("hset", "unacked", name, json.dumps([{"headers": {}}, "", name]))
+    redis.run("zadd", "unacked_index", "1", name)
+
+
+async def test_unused_celery_queues_do_not_read_the_held_tasks_at_each_poll(queue, redis):
+    unused = queue("unused", "celery")
+    hold_task(redis, "other")
+    await unused.count()
+    redis.run("config", "resetstat")
+    assert await unused.count() == Count(0, 0)
+    assert "zrevrange" not in redis.run("info", "commandstats")
+
+
+@pytest.mark.parametrize("had", ["a worker", "a job", "a held task"])
+async def test_a_celery_queue_that_was_in_use_counts_held_tasks_at_once(queue, redis, had):
+    used = queue("used", "celery")
+    used.may_share = had != "a worker"
+    if had == "a job":
+        redis.run("lpush", "used", "job")
+    if had == "a held task":
+        hold_task(redis, "used")
+    await used.count()
+    used.may_share = True
+    redis.run("del", "used", "unacked_index")
+    if had != "a held task":
+        hold_task(redis, "used")
+    assert (await used.count()).running == (had != "a held task")
 
 
 @pytest.mark.parametrize("kind", ["celery", "rq", "dramatiq", "sidekiq", "bullmq"])
