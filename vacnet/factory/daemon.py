@@ -105,6 +105,7 @@ async def run_factory(options: RunOptions, *, on_step: OnStep = lambda _step: No
     if options.check:
         return _check_files(places)
     logs.set_up(options.log)
+    gc.set_threshold(YOUNG_OBJECTS_MAX)
     try:
         if options.at_shutdown and not await _take_over_at_shutdown(places):
             return EXIT_OK
@@ -384,7 +385,6 @@ async def _run_until(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bo
 
 
 def _spare_the_garbage_collector() -> None:
-    """Keep it from scanning all modules again and again, and the short-lived objects of a round of polls."""
+    """Keep it from scanning all modules again and again."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(YOUNG_OBJECTS_MAX)

@@ -256,7 +256,8 @@ class Factory:
             self._endpoint.drain,
             self._log.datagram_broke_agent,
         )
-        early, self._early_events = self._early_events or [], None
+        early = [one for one in self._early_events or () if not isinstance(one, HostChanged)]
+        self._early_events = None
         for event in (HostChanged(self._host.facts), *early):  # the host first: it may forbid a start
             self._loop.feed(event)
         self._warnings.replace(Topic.OVERRIDE, overrides_in_force(self.settings))
