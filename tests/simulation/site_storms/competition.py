@@ -40,13 +40,16 @@ def check_competition(storm):
 
 
 def _most_requests(storm, rivals):
-    """Each rival may get two turns, and each other target one probe. A turn may empty a superslot."""
+    """Each rival may get two turns, and each other target of pilots one probe."""
     if not rivals:
         return 0
     slot = max(one.settings.processors_per_superslot for one in storm.nodes.values())
-    largest = max(slot, *(_largest_part(one, rivals) for one in rivals))
-    others = [one for one in storm.targets.values() if one not in rivals]
-    return 2 * len(rivals) * largest + sum(max(slot, _largest_part(one, rivals)) for one in others)
+
+    def most_for(target):  # room for a pilot may be a whole superslot
+        return max(1 if target.is_long_running else slot, _largest_part(target, rivals))
+
+    probed = [one for one in storm.targets.values() if one not in rivals and not one.is_long_running]
+    return 2 * len(rivals) * max(map(most_for, rivals)) + sum(map(most_for, probed))
 
 
 def _largest_part(target, rivals):
