@@ -275,9 +275,29 @@ def test_a_large_target_does_not_keep_the_room_that_it_has_just_given_up():
 
 
 def test_a_superslot_is_emptied_for_a_target_that_cannot_join_it():
-    second = (WORKERS + "max_machines_running = 1", backlog(100))
+    second = (ONE_JOB_EACH + "max_machines_running = 1", backlog(100))
     site = CompetingSite(1, "8\nprocessors_per_superslot = 4", first=(JOINS, STAYS), second=second)
     assert site.until(240).jobs_started("second") > 0
+
+
+def test_a_claim_gets_the_superslot_that_was_emptied_for_it():
+    capped = (ONE_JOB_EACH + "max_machines_running = 1", backlog(100, seconds=3000))
+    site = CompetingSite(2, "32\nprocessors_per_superslot = 8", first=(JOINS, STAYS), capped=capped)
+    assert site.until(900).jobs_started("capped") == 1
+    assert len(site.requests()) == 8
+
+
+def test_long_running_workers_use_the_free_processors_of_a_superslot():
+    pilot = (PILOTS + "min_wallclock_seconds = 3600\nmax_machines_running = 1", backlog(seconds=80_000))
+    site = CompetingSite(1, "8\nprocessors_per_superslot = 8", pilot=pilot, mail=(WORKERS, backlog(100)))
+    assert site.until(300).workers("mail") == 7
+
+
+def test_a_long_running_worker_needs_no_superslot_to_be_emptied():
+    capped = (WORKERS + "max_machines_running = 1", backlog(100, seconds=3000))
+    site = CompetingSite(1, "8\nprocessors_per_superslot = 8", first=(JOINS, STAYS), capped=capped)
+    assert site.until(400).jobs_started("capped") == 1
+    assert len(site.requests()) == 1
 
 
 def test_long_running_workers_stay_out_of_superslots_and_do_not_flap():
@@ -316,6 +336,12 @@ def test_a_target_with_a_small_share_does_not_send_a_worker_away_for_each_job():
     site = CompetingSite(1, 8, workers=workers, ci=(ONE_JOB_EACH, backlog(60, seconds=20))).until(900)
     assert site.jobs_started("ci") > 20
     assert len(site.requests()) == 1
+
+
+def test_workers_with_a_small_share_are_drawn_beside_jobs_of_a_second():
+    ci = (with_share(ONE_JOB_EACH, 20), backlog(seconds=1, boot=1))
+    site = CompetingSite(1, 8, ci=ci, mail=(WORKERS, backlog(40, seconds=30)))
+    assert site.until(200).jobs_started("mail") > 0
 
 
 def test_pilots_get_a_probe_and_then_their_share_beside_an_endless_backlog():

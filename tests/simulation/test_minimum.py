@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.simulation.competing_site import NO_JOBS, WORKERS, CompetingSite, backlog, jobs
+from tests.simulation.competing_site import NO_JOBS, ONE_JOB_EACH, WORKERS, CompetingSite, backlog, jobs
 from tests.simulation.deployed_site import BROKEN, BUSY, NEW, OLD, STAYS, Site
 from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, Stopping
 from vacnet.decide.host_order import Fitness
@@ -119,6 +119,23 @@ def test_a_worker_moves_out_of_the_way_although_its_own_host_has_a_free_processo
     }
     site = CompetingSite(1, 2, gpus=1, more_hosts="processors = 3", **targets)
     assert site.until(1500).jobs_started("model") > 0
+
+
+def test_a_worker_moves_out_of_the_way_if_another_minimum_is_on_the_other_large_host():
+    large = (WORKERS + "min_processors = 4", backlog(200))
+    site = CompetingSite(2, 4, more_hosts="processors = 2", mail=minimum(1), beat=minimum(1), large=large)
+    for node, held in zip(site.until(30).nodes, (["mail"], ["beat"], ["mail", "beat"]), strict=True):
+        node.tell(HostChanged(HostFacts(holds=dict.fromkeys(held, "repair"))))
+    for node in site.until(120).nodes:
+        node.tell(HostChanged(HostFacts()))
+    assert site.until(600).jobs_started("large") > 0
+    assert site.until(1500).machines("mail", since=600) == site.machines("beat", since=600) == []
+
+
+def test_a_second_host_waits_for_the_room_on_the_first_although_it_runs_a_minimum():
+    busy = (ONE_JOB_EACH + "yield_seconds = 600", backlog(10, seconds=400, more="stays = true"))
+    site = CompetingSite(2, 4, busy=busy, late=(ONE_JOB_EACH, jobs((100, 1), seconds=2000)), mail=minimum(2))
+    assert len(site.until(400).requests()) == 1
 
 
 def test_a_worker_stays_if_larger_ones_can_take_turns_on_another_host():

@@ -299,16 +299,17 @@ class Capacity(msgspec.Struct):
         machines = (
             awaited // target.definition.min_processors if awaited > processors else target.claim.machines
         )
-        if awaited:
-            processors = max(processors, self._with_superslot(own, target.definition, awaited, now))
+        may_come_back = own is not None and own.definition.yields  # into the room that it has just left
+        if needed := max(awaited, target.claim.processors if may_come_back else 0):
+            processors = max(processors, self._with_superslot(own, target.definition, needed, now))
         return processors, max(1, machines)
 
     def _with_superslot(self, own: ScheduledTarget | None, taker: Target, processors: int, now: float) -> int:
         """Return the processors, with a new superslot if the taker could not join those of the others."""
-        blocked = sum(slot.useless_to(taker, now) for slot in self.superslots())
-        outlasts = own is not None and own.definition.max_wallclock_seconds > taker.max_wallclock_seconds
-        if blocked or (outlasts and self._can_join_superslots):
-            return blocked + max(processors, self.host.settings.processors_per_superslot)
+        blocked = sum(slot.useless_to(taker, now) for slot in self.superslots(taker))
+        shuts_out = own and not (own.definition.is_long_running or placement.can_join(taker, own.definition))
+        if blocked or (shuts_out and self._can_join_superslots):
+            return blocked + max(processors, self._superslot_size(taker))
         return processors
 
     def _waits_for_gpus(self, target: ScheduledTarget, now: float) -> bool:
@@ -351,9 +352,13 @@ class Capacity(msgspec.Struct):
         at = placement.room_at(target.definition, self.whole(), taken, now)
         return math.inf if at is None else at - now
 
-    def superslots(self, without: Container[str] = ()) -> tuple[Superslot, ...]:
-        """Return the superslots with free processors; none if no machine could ever join one."""
-        slot_size = self.host.settings.processors_per_superslot
+    def _superslot_size(self, target: Target) -> int:
+        """Long-running workers take any free processor: they leave when they are asked."""
+        return 1 if target.is_long_running else self.host.settings.processors_per_superslot
+
+    def superslots(self, target: Target, without: Container[str] = ()) -> tuple[Superslot, ...]:
+        """Return the superslots whose free processors a target must respect; none if nobody could join."""
+        slot_size = self._superslot_size(target)
         if slot_size <= 1 or not self._can_join_superslots:
             return ()
         return placement.superslots(self.machines(without), slot_size)
@@ -362,7 +367,7 @@ class Capacity(msgspec.Struct):
         self, target: ScheduledTarget, room: Resources, gone: Iterable[OwnMachine], now: float
     ) -> int:
         """Return how many machines fit into the room that others leave, less what superslots block."""
-        slots = self.superslots(without={*(one.uuid for one in gone), *self.epilogs})
+        slots = self.superslots(target.definition, without={*(one.uuid for one in gone), *self.epilogs})
         blocked = sum(slot.useless_to(target.definition, now) for slot in slots)
         return placement.machines_that_fit(
             target.definition, replace(room, processors=room.processors - blocked)
@@ -371,8 +376,10 @@ class Capacity(msgspec.Struct):
     def place(self, target: ScheduledTarget, now: float, free: Resources | None = None) -> Placement:
         """Return the place that a machine of a target would get."""
         free = free or self.free(now, except_target=target.name)
-        size = self.host.settings.processors_per_superslot
-        return placement.place(target.definition, free, self.superslots(), size, now)
+        definition = target.definition
+        return placement.place(
+            definition, free, self.superslots(definition), self._superslot_size(definition), now
+        )
 
     def machine_size(self, target: ScheduledTarget, now: float) -> int:
         """Return how many processors a machine of a target would get; 0 if none fits."""

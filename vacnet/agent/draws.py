@@ -93,7 +93,7 @@ class Draws(msgspec.Struct, frozen=True):
         """Draw a target. If processors do not run out first, shares are of the resource that does."""
         if (resource := self._scarce(targets)) is not Resource.PROCESSORS:
             return self._by_share_of(resource, targets)
-        targets = self._would_keep_room(targets)
+        targets = self._without_surplus(targets)
         contenders = [target.contender() for target in targets]
         size = max(target.definition.max_processors for target in targets)
         own = (
@@ -104,7 +104,7 @@ class Draws(msgspec.Struct, frozen=True):
         free = self.members.free_work(size, self.members.rules.choice_seconds) + own
         return draw(contenders, running, free, self.rng, self._ending(targets))
 
-    def _would_keep_room(self, targets: Sequence[ScheduledTarget]) -> Sequence[ScheduledTarget]:
+    def _without_surplus(self, targets: Sequence[ScheduledTarget]) -> Sequence[ScheduledTarget]:
         """Leave out long-running workers that would have to give their processors back to another."""
         rules, weight = self.members.rules, self.capacity.host.settings.weight
         if len(targets) == 1 or not (rules.shares_resources and any(one.has_long_running for one in targets)):
@@ -112,7 +112,11 @@ class Draws(msgspec.Struct, frozen=True):
         found = Standings(self.capacity.targets, self.space_capacity, weight, rules).of(Resource.PROCESSORS)
         if not any(found[one.name].machines_short > 0 for one in targets):
             return targets
-        return [one for one in targets if found[one.name].machines_short > 0 or not one.has_long_running]
+        return [
+            one
+            for one in targets
+            if found[one.name].machines_short > 0 or one.starvation.is_starved or not one.has_long_running
+        ]
 
     def _scarce(self, targets: Sequence[ScheduledTarget]) -> Resource:
         """Return what runs out first here. Among pilots without a count, only processors are shared."""

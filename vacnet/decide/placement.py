@@ -180,12 +180,16 @@ class Superslot(msgspec.Struct, frozen=True):
     """Free processors."""
 
     def suits(self, target: Target, now: float) -> bool:
-        has_time = target.min_wallclock_seconds <= self.deadline_at - now <= target.max_wallclock_seconds
-        return has_time and not target.is_long_running
+        return target.min_wallclock_seconds <= self.deadline_at - now <= target.max_wallclock_seconds
 
     def useless_to(self, target: Target, now: float) -> int:
         """Return how many of its free processors a target cannot use."""
         return self.processors % target.min_processors if self.suits(target, now) else self.processors
+
+
+def can_join(target: Target, first: Target) -> bool:
+    """Return whether a target could join a superslot that a machine of `first` has just begun."""
+    return target.min_wallclock_seconds < first.max_wallclock_seconds <= target.max_wallclock_seconds
 
 
 class Placement(msgspec.Struct, frozen=True):

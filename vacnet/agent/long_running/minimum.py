@@ -82,8 +82,10 @@ def move_out_of_the_way(taker: ScheduledTarget, capacity: Capacity, now: float) 
     possible = _other_possible_hosts(taker)
     if any(tickets.lot(factory) < tickets.lot(taker.claim.factory) for factory in possible):
         return
+    if possible.difference(*(minimum_by_host(one) for one in capacity.targets.values() if one is not taker)):
+        return
     for target in (one for one in capacity.occupants() if one is not taker and own_minimum(one)):
-        if _other_possible_hosts(target) and possible <= minimum_by_host(target).keys():
+        if _other_possible_hosts(target):
             target.local.self_check.doubt(now)
 
 

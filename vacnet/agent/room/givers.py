@@ -165,8 +165,7 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
     @property
     def leave_seconds(self) -> float:
         """The least time that a working machine of this host would get to leave."""
-        willing = (other for other, one in self.machines if _is_willing(other, one))
-        return min((one.definition.yield_seconds for one in willing), default=0)
+        return min((other.definition.yield_seconds for other, _ in self._willing()), default=0)
 
     @property
     def is_room_coming(self) -> bool:
