@@ -338,6 +338,40 @@ def test_a_target_with_a_small_share_does_not_send_a_worker_away_for_each_job():
     assert len(site.requests()) == 1
 
 
+def test_no_room_is_kept_for_a_large_worker_that_would_have_to_leave_again():
+    large = (with_share(WORKERS, 2) + "min_processors = 4", backlog(30, seconds=30))
+    site = CompetingSite(1, 14, large=large, ci=(ONE_JOB_EACH, backlog(seconds=5, boot=1))).until(400)
+    assert site.workers("large") == 2
+    assert site.requests() == []
+
+
+def test_workers_that_gave_way_to_machines_for_one_job_do_not_come_back_at_once():
+    targets = {
+        "workers": (WORKERS + memory(1), backlog(seconds=8)),
+        "ci": (ONE_JOB_EACH + memory(4), backlog(seconds=30)),
+    }
+    assert CompetingSite(1, 10, **targets).until(600).requests(since=200) == []
+
+
+def test_workers_that_gave_way_keep_no_room_during_the_turn_of_machines_for_one_job():
+    large = "min_processors = 2\n"
+    targets = {
+        "workers": (with_share(WORKERS, 4) + large, backlog(seconds=30)),
+        "large": (ONE_JOB_EACH + large, backlog(60, seconds=8)),
+        "small": (ONE_JOB_EACH + memory(1), backlog(seconds=30)),
+    }
+    assert CompetingSite(1, 6, **targets).until(600).requests(since=100) == []
+
+
+def test_workers_that_gave_way_get_the_room_that_a_third_target_no_longer_needs():
+    targets = {
+        "workers": (WORKERS, backlog(seconds=8)),
+        "ci": (ONE_JOB_EACH, backlog(30, seconds=8)),
+        "short": (with_share(ONE_JOB_EACH, 4), jobs((30, 60), seconds=8)),
+    }
+    assert CompetingSite(1, 12, **targets).until(400).workers("workers") >= 5
+
+
 def test_workers_with_a_small_share_are_drawn_beside_jobs_of_a_second():
     ci = (with_share(ONE_JOB_EACH, 20), backlog(seconds=1, boot=1))
     site = CompetingSite(1, 8, ci=ci, mail=(WORKERS, backlog(40, seconds=30)))

@@ -69,6 +69,8 @@ class ScheduledTarget(msgspec.Struct):
     """Since when this host has had more idle machines of it than the space needs."""
     others_first_until: float = -math.inf
     """Until when its probe leaves the room that its last epilog has freed to other targets."""
+    gave_way_at: float = -math.inf
+    """When a busy worker of it was last asked here to leave for machines that are not long-running."""
     is_candidate: bool = False
     """Whether this factory could start a machine of it now."""
     able_since: float = math.inf

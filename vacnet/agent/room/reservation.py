@@ -78,7 +78,8 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
             size=target.definition.min_processors * settings.weight,
             startable=startable or int(self._keeps_place(target)),
             left=min(placement.allowed_by_limits(status), self._allowed_by_others(target)),
-            rounds_down=rounds_down(target.share_factor, self.now - (status.proof_started_at or -math.inf)),
+            rounds_down=status.workers > 0  # one beyond the share would be asked to leave again
+            or rounds_down(target.share_factor, self.now - (status.proof_started_at or -math.inf)),
         )
         if not status.has_known_jobs:
             return quota
@@ -91,6 +92,8 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
         if self.now < target.starvation.rest_until or not fits_beside_minimums(target, self.capacity):
             return 0
         resource = self._standings.scarcest(target, self.capacity.free(self.now, except_target=target.name))
+        if self._standings.stays_back(target, resource, self.now):
+            return 0
         if resource is Resource.PROCESSORS:
             return NO_CAP
         standing = self._standings.of(resource)[target.name]

@@ -22,7 +22,7 @@ from vacnet.decide.resources import Resource
 from vacnet.decide.rule_version import Rules
 from vacnet.decide.shares import fair_shares
 from vacnet.decide.tickets import NO_CAP
-from vacnet.decide.time_slices import Party, Round, round_of
+from vacnet.decide.time_slices import WAIT_SECONDS, Party, Round, round_of
 
 ROUNDING = 1e-6
 
@@ -166,6 +166,15 @@ class Standings(msgspec.Struct, dict=True):
     def _totals(self) -> Mapping[Resource, float]:
         users = [one for one in self.targets.values() if one.status.work]
         return {each: sum(_per_processor(each, one) * one.status.work for one in users) for each in Resource}
+
+    def stays_back(self, target: ScheduledTarget, resource: Resource, now: float) -> bool:
+        """Return whether workers that have lately given way would only have to do so again.
+
+        Machines for one job each free their room all the time, however the shares are rounded.
+        """
+        is_urgent = target.starvation.is_starved or target.demand.for_minimum
+        is_recent = now < target.gave_way_at + WAIT_SECONDS
+        return is_recent and not is_urgent and self.of(resource)[target.name].machines_short <= 1
 
     def party(self, target: ScheduledTarget, resource: Resource) -> Party:
         standing = self.of(resource)[target.name]

@@ -206,6 +206,8 @@ class TakeBack(msgspec.Struct, dict=True):
                 last = max(last, machine.leave_by or last)
                 continue
             by_signal = machine.is_serving
+            if by_signal and other.demand.waiting and not target.definition.is_long_running:
+                other.gave_way_at = self.now
             other.local.ask_to_leave(machine, leave_by)
             other.space.mark_changed()
             self.standings.note_asked(other, machine)
