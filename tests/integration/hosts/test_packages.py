@@ -6,6 +6,7 @@ import json
 import shutil
 import subprocess
 import tempfile
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -131,3 +132,10 @@ def test_bare_hosts_are_added_and_then_upgraded_until_one_does_not_come_back(hos
     assert (versions(hosts), live(first)) == ([FIXED] * 3, [__version__] * 3)
     assert before <= machines(third)
     assert "# new" in third.shell("cat /etc/vacnet/conf.d/a.toml")
+
+
+def test_an_added_host_offers_its_real_memory(hosts):
+    hosts.first.shell("vacnet peers add vac02.example.org")
+    assert push(hosts, "--package /srv/today.deb") == [None, None]
+    assert tomllib.loads(hosts.second.shell("cat /etc/vacnet/vacnet.toml"))["factory"]["memory"] == "auto"
+    assert len(live(hosts.first)) == 2
