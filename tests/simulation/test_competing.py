@@ -5,6 +5,7 @@ from statistics import mean
 import pytest
 
 from tests.simulation.competing_site import (
+    NO_JOBS,
     ONE_JOB_EACH,
     PILOTS,
     WORKERS,
@@ -291,6 +292,17 @@ def test_long_running_workers_use_the_free_processors_of_a_superslot():
     pilot = (PILOTS + "min_wallclock_seconds = 3600\nmax_machines_running = 1", backlog(seconds=80_000))
     site = CompetingSite(1, "8\nprocessors_per_superslot = 8", pilot=pilot, mail=(WORKERS, backlog(100)))
     assert site.until(300).workers("mail") == 7
+
+
+def test_workers_in_the_free_processors_of_a_superslot_need_not_leave_for_another():
+    targets = {
+        "workers": (WORKERS, backlog(seconds=30)),
+        "ci": (ONE_JOB_EACH + "max_machines_running = 2", backlog(60, seconds=30)),
+        "could-join": (JOINS, NO_JOBS),
+    }
+    site = CompetingSite(1, "12\nprocessors_per_superslot = 4", **targets).until(400)
+    assert site.processors() == {"workers": 10, "ci": 2}
+    assert len(site.requests()) == 2
 
 
 def test_a_long_running_worker_needs_no_superslot_to_be_emptied():

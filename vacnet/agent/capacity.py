@@ -308,8 +308,10 @@ class Capacity(msgspec.Struct):
 
     def _with_superslot(self, own: ScheduledTarget | None, taker: Target, processors: int, now: float) -> int:
         """Return the processors, with a new superslot if the taker could not join those of the others."""
-        blocked = sum(slot.useless_to(taker, now) for slot in self.superslots(taker))
-        shuts_out = own and not (own.definition.is_long_running or placement.can_join(taker, own.definition))
+        if own is not None and own.definition.is_long_running:
+            return processors
+        blocked = sum(slot.useless_to(taker, now) for slot in self.superslots(taker, now))
+        shuts_out = own is not None and not placement.can_join(taker, own.definition)
         if blocked or (shuts_out and self._can_join_superslots):
             return blocked + max(processors, self._superslot_size(taker))
         return processors
@@ -358,18 +360,21 @@ class Capacity(msgspec.Struct):
         """Long-running workers take any free processor: they leave when they are asked."""
         return 1 if target.is_long_running else self.host.settings.processors_per_superslot
 
-    def superslots(self, target: Target, without: Container[str] = ()) -> tuple[Superslot, ...]:
+    def superslots(self, target: Target, now: float, without: Container[str] = ()) -> tuple[Superslot, ...]:
         """Return the superslots whose free processors a target must respect; none if nobody could join."""
         slot_size = self._superslot_size(target)
         if slot_size <= 1 or not self._can_join_superslots:
             return ()
-        return placement.superslots(self.machines(without), slot_size)
+        machines = list(self.machines(without))
+        workers = sum(one.processors for one in machines if one.target.is_long_running)
+        slots = placement.superslots(machines, slot_size)
+        return tuple(placement.filled_by_workers(slots, workers, target, now))
 
     def machines_that_fit(
         self, target: ScheduledTarget, room: Resources, gone: Iterable[OwnMachine], now: float
     ) -> int:
         """Return how many machines fit into the room that others leave, less what superslots block."""
-        slots = self.superslots(target.definition, without={*(one.uuid for one in gone), *self.epilogs})
+        slots = self.superslots(target.definition, now, without={*(one.uuid for one in gone), *self.epilogs})
         blocked = sum(slot.useless_to(target.definition, now) for slot in slots)
         return placement.machines_that_fit(
             target.definition, replace(room, processors=room.processors - blocked)
@@ -380,7 +385,7 @@ class Capacity(msgspec.Struct):
         free = free or self.free(now, except_target=target.name)
         definition = target.definition
         return placement.place(
-            definition, free, self.superslots(definition), self._superslot_size(definition), now
+            definition, free, self.superslots(definition, now), self._superslot_size(definition), now
         )
 
     def machine_size(self, target: ScheduledTarget, now: float) -> int:

@@ -18,7 +18,7 @@ from __future__ import annotations
 import math
 import operator
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from random import Random
 
 import msgspec
@@ -210,6 +210,17 @@ def superslots(machines: Iterable[Allocation], size: int) -> tuple[Superslot, ..
             taken[machine.ends_at] += machine.processors
     free = ((at, -count % size) for at, count in sorted(taken.items()) if math.isfinite(at))
     return tuple(Superslot(at, processors) for at, processors in free if processors)
+
+
+def filled_by_workers(
+    slots: Iterable[Superslot], processors: int, target: Target, now: float
+) -> Iterator[Superslot]:
+    """Yield the superslots as if long-running workers with so many processors ran where `target` cannot."""
+    for slot in slots:
+        filled = min(processors, slot.useless_to(target, now))
+        processors -= filled
+        if filled < slot.processors:
+            yield Superslot(slot.deadline_at, slot.processors - filled)
 
 
 def place(target: Target, free: Resources, slots: Sequence[Superslot], size: int, now: float) -> Placement:

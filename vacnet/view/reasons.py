@@ -269,7 +269,7 @@ def _served(check: StartCheck) -> str:
 
 
 def _superslot(check: StartCheck) -> str:
-    slots = check.capacity.superslots(check.definition)
+    slots = check.capacity.superslots(check.definition, check.now)
     first = f"; the first group ends in {_until(check, slots[0].deadline_at)}" if slots else ""
     return (
         "the free processors belong to groups of machines that end together (see processors_per_superslot in "
