@@ -372,7 +372,9 @@ def test_workers_that_gave_way_keep_no_room_during_the_turn_of_machines_for_one_
         "large": (ONE_JOB_EACH + large, backlog(60, seconds=8)),
         "small": (ONE_JOB_EACH + memory(1), backlog(seconds=30)),
     }
-    assert CompetingSite(1, 6, **targets).until(600).requests(since=100) == []
+    site = CompetingSite(1, 6, **targets).until(600)
+    assert site.requests(since=100) == []
+    assert site.jobs_started("small") > 30
 
 
 def test_workers_that_gave_way_get_the_room_that_a_third_target_no_longer_needs():
@@ -382,6 +384,19 @@ def test_workers_that_gave_way_get_the_room_that_a_third_target_no_longer_needs(
         "short": (with_share(ONE_JOB_EACH, 4), jobs((30, 60), seconds=8)),
     }
     assert CompetingSite(1, 12, **targets).until(400).workers("workers") >= 5
+
+
+def test_workers_that_gave_way_to_jobs_with_a_gpu_run_on_although_they_have_none():
+    ci = (with_share(ONE_JOB_EACH, 4) + "gpus = 1\nmin_processors = 2", backlog(60))
+    site = CompetingSite(1, 8, gpus=2, workers=(WORKERS, backlog()), model=(GPU, backlog()), ci=ci)
+    assert site.until(300).jobs_started("ci") > 0
+    assert site.workers("workers") > 0
+
+
+def test_a_worker_that_gave_way_is_back_as_soon_as_the_jobs_of_the_other_target_are_done():
+    site = CompetingSite(1, 2, workers=(WORKERS, backlog()), ci=(ONE_JOB_EACH, jobs((30, 3))))
+    assert site.until(150).jobs_started("ci") == 3
+    assert site.workers("workers") == 2
 
 
 def test_workers_with_a_small_share_are_drawn_beside_jobs_of_a_second():

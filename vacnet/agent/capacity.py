@@ -26,6 +26,7 @@ from vacnet.decide import gpus, placement
 from vacnet.decide.demand import Demand
 from vacnet.decide.host_order import Fitness, processors_possible
 from vacnet.decide.placement import Allocation, Placement, Resources, Superslot
+from vacnet.decide.resources import Resource
 from vacnet.decide.rule_version import Rules
 from vacnet.decide.share_factors import BEHIND_FACTOR
 from vacnet.decide.shares import Contender
@@ -69,8 +70,8 @@ class ScheduledTarget(msgspec.Struct):
     """Since when this host has had more idle machines of it than the space needs."""
     others_first_until: float = -math.inf
     """Until when its probe leaves the room that its last epilog has freed to other targets."""
-    gave_way_at: float = -math.inf
-    """When a busy worker of it was last asked here to leave for machines that are not long-running."""
+    gave_way: tuple[float, Resource] = (-math.inf, Resource.PROCESSORS)
+    """When and for what a busy worker last left here for machines that are not long-running."""
     is_candidate: bool = False
     """Whether this factory could start a machine of it now."""
     able_since: float = math.inf

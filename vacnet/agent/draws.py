@@ -45,6 +45,18 @@ class Draws(msgspec.Struct, frozen=True):
         )
         return sum(needs) <= resource.amount_in(self.capacity.free(self.now))
 
+    def not_staying_back(self, ready: Sequence[ScheduledTarget]) -> list[ScheduledTarget]:
+        """Leave out the targets whose workers have lately had to give way here."""
+        standings = self._standings()
+        staying = {one.name for one in ready if standings.stays_back(one, self.now)}
+        for name in staying:
+            self.capacity.targets[name].reason = Reason(name, Rule.CHOICE_KEPT)
+        return [one for one in ready if one.name not in staying]
+
+    def _standings(self) -> Standings:
+        weight = self.capacity.host.settings.weight
+        return Standings(self.capacity.targets, self.space_capacity, weight, self.members.rules)
+
     def first_in_line(self, ready: Sequence[ScheduledTarget]) -> Sequence[ScheduledTarget]:
         """Return the targets that the room is meant for, or all if it goes by shares."""
         now = self.now
@@ -91,10 +103,9 @@ class Draws(msgspec.Struct, frozen=True):
 
     def by_share(self, targets: Sequence[ScheduledTarget]) -> Choice:
         """Draw a target. If processors do not run out first, shares are of the resource that does."""
-        resource = self._scarce(targets)
-        targets = self._without_surplus(targets, resource)
-        if resource is not Resource.PROCESSORS:
+        if (resource := self._scarce(targets)) is not Resource.PROCESSORS:
             return self._by_share_of(resource, targets)
+        targets = self._without_surplus(targets)
         contenders = [target.contender() for target in targets]
         size = max(target.definition.max_processors for target in targets)
         own = (
@@ -105,20 +116,13 @@ class Draws(msgspec.Struct, frozen=True):
         free = self.members.free_work(size, self.members.rules.choice_seconds) + own
         return draw(contenders, running, free, self.rng, self._ending(targets))
 
-    def _without_surplus(
-        self, targets: Sequence[ScheduledTarget], resource: Resource
-    ) -> Sequence[ScheduledTarget]:
-        """Leave out long-running workers that would have to give their room back to another."""
-        rules, weight = self.members.rules, self.capacity.host.settings.weight
-        if len(targets) == 1 or not (rules.shares_resources and any(one.has_long_running for one in targets)):
+    def _without_surplus(self, targets: Sequence[ScheduledTarget]) -> Sequence[ScheduledTarget]:
+        """Leave out long-running workers that would have to give their processors back to another."""
+        has_workers = any(one.has_long_running for one in targets)
+        if len(targets) == 1 or not (self.members.rules.shares_resources and has_workers):
             return targets
-        standings = Standings(self.capacity.targets, self.space_capacity, weight, rules)
-        if not all(one.has_long_running for one in targets):
-            targets = [one for one in targets if not standings.stays_back(one, resource, self.now)]
-        found = standings.of(Resource.PROCESSORS)
-        if resource is not Resource.PROCESSORS or not any(
-            found[one.name].machines_short > 0 for one in targets
-        ):
+        found = self._standings().of(Resource.PROCESSORS)
+        if not any(found[one.name].machines_short > 0 for one in targets):
             return targets
         return [
             one

@@ -460,6 +460,9 @@ class Scheduler:
         )
         if draws.has_room_for_all(ready, self.space_free):
             return self._start_turn(ready, draws, now)
+        if not (ready := draws.not_staying_back(ready)):
+            self.wake(now + KNOWN_SECONDS)
+            return None
         if now < self.next_choice_at:
             self.wake(self.next_choice_at)
             _pass_over(ready, Rule.CHOICE_PAUSE)

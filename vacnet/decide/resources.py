@@ -56,6 +56,11 @@ def lacking(target: Target, free: Resources) -> list[Resource]:
     return [one for one, is_lacking in lacks.items() if is_lacking]
 
 
+def held_by(target: Target, scarce: Resource) -> Resource:
+    """Return with what a target is in the way: with its processors if it needs none of what is scarce."""
+    return scarce if scarce.used_by(target, 1) else Resource.PROCESSORS
+
+
 def per_processor(resource: Resource, target: Target, size: float = 0.0) -> float:
     """Return how much each processor of a machine comes with; without a `size`, of the smallest."""
     processors = min(max(size, target.min_processors), target.max_processors)

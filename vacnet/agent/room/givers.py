@@ -242,9 +242,7 @@ class _Choice(msgspec.Struct):
         return count
 
     def _resource_of(self, giver: ScheduledTarget) -> Resource:
-        """A target that needs none of the scarce resource can only be in the way with its processors."""
-        resource = self.givers.resource
-        return resource if resource.used_by(giver.definition, 1) else Resource.PROCESSORS
+        return resources.held_by(giver.definition, self.givers.resource)
 
     def _left(self, giver: ScheduledTarget) -> Standing:
         """Return how a target stands without its chosen machines."""

@@ -91,9 +91,9 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
         """Return for how many machines its turn, the minimums and its share of other resources allow room."""
         if self.now < target.starvation.rest_until or not fits_beside_minimums(target, self.capacity):
             return 0
-        resource = self._standings.scarcest(target, self.capacity.free(self.now, except_target=target.name))
-        if self._standings.stays_back(target, resource, self.now):
+        if self._standings.stays_back(target, self.now):
             return 0
+        resource = self._standings.scarcest(target, self.capacity.free(self.now, except_target=target.name))
         if resource is Resource.PROCESSORS:
             return NO_CAP
         standing = self._standings.of(resource)[target.name]

@@ -167,14 +167,18 @@ class Standings(msgspec.Struct, dict=True):
         users = [one for one in self.targets.values() if one.status.work]
         return {each: sum(_per_processor(each, one) * one.status.work for one in users) for each in Resource}
 
-    def stays_back(self, target: ScheduledTarget, resource: Resource, now: float) -> bool:
-        """Return whether workers that have lately given way would only have to do so again.
+    def stays_back(self, target: ScheduledTarget, now: float) -> bool:
+        """Return whether a target has lately given way here, and a new worker would have to do so again.
 
-        Machines for one job each free their room all the time, however the shares are rounded.
+        Machines that end by themselves free room all the time, often less than their successors need.
         """
-        is_urgent = target.starvation.is_starved or target.demand.for_minimum
-        is_recent = now < target.gave_way_at + WAIT_SECONDS
-        return is_recent and not is_urgent and self.of(resource)[target.name].machines_short <= 1
+        at, scarce = target.gave_way
+        is_urgent = target.starvation.is_starved or target.demand.for_minimum or target.awaited.processors
+        if is_urgent or now >= at + WAIT_SECONDS:
+            return False
+        if self.of(resources.held_by(target.definition, scarce))[target.name].machines_short > 1:
+            return False
+        return any(_more_machines(one) for one in self.targets.values() if not one.definition.is_long_running)
 
     def party(self, target: ScheduledTarget, resource: Resource) -> Party:
         standing = self.of(resource)[target.name]

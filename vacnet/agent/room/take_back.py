@@ -102,7 +102,7 @@ class TakeBack(msgspec.Struct, dict=True):
             room.try_again(at if givers.is_urgent else now + placement.SPREAD_SECONDS_MAX)
         elif room.processors:
             room.processors, room.is_firm = processors, givers.resource is not Resource.PROCESSORS
-            yield from self._ask(target, leavers)
+            yield from self._ask(target, leavers, givers.resource)
         elif room.has_turn:
             room.processors, room.due = processors, now + target.definition.claim_wait_seconds
             self.capacity.admit(target)
@@ -117,7 +117,7 @@ class TakeBack(msgspec.Struct, dict=True):
             if now >= room.last_asked_at + GUESS_SECONDS or is_overdue:
                 leavers = self._choose(target, givers, short, only_idle=not (is_overdue or room.is_guess))
                 if leavers.to_ask or (is_overdue and givers.is_room_coming):
-                    yield from self._ask(target, leavers)
+                    yield from self._ask(target, leavers, givers.resource)
             self.due = min(self.due, max(room.last_asked_at, now - GUESS_SECONDS / 2) + GUESS_SECONDS)
         most = short * target.definition.min_processors
         room.wait_for_starts(most, now, has_room=has_room, asks_again=self.rules.knows_demand)
@@ -191,7 +191,7 @@ class TakeBack(msgspec.Struct, dict=True):
         announced = room.processors // target.definition.min_processors
         return min(needed, announced) if announced and self.rules.knows_demand else needed
 
-    def _ask(self, target: ScheduledTarget, leavers: Leavers) -> Iterator[Request]:
+    def _ask(self, target: ScheduledTarget, leavers: Leavers, resource: Resource) -> Iterator[Request]:
         last = self.now
         for pair in (*leavers.to_ask, *leavers.leaving):
             other, machine = pair
@@ -207,7 +207,7 @@ class TakeBack(msgspec.Struct, dict=True):
                 continue
             by_signal = machine.is_serving
             if by_signal and other.demand.waiting and not target.definition.is_long_running:
-                other.gave_way_at = self.now
+                other.gave_way = self.now, resource
             other.local.ask_to_leave(machine, leave_by)
             other.space.mark_changed()
             self.standings.note_asked(other, machine)
