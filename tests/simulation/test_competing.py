@@ -14,6 +14,7 @@ from tests.simulation.competing_site import (
     jobs,
     memory,
 )
+from tests.simulation.deployed_site import NEW, Site
 from vacnet.agent import members, readiness
 from vacnet.decide import tickets
 
@@ -312,7 +313,7 @@ def test_a_long_running_worker_needs_no_superslot_to_be_emptied():
     assert len(site.requests()) == 1
 
 
-def test_long_running_workers_stay_out_of_superslots_and_do_not_flap():
+def test_long_running_workers_do_not_flap_beside_the_superslots_of_machines_for_one_job():
     targets = {"workers": (WORKERS, backlog(seconds=30)), "ci": (with_share(ONE_JOB_EACH, 4), backlog(60))}
     site = CompetingSite(1, "15\nprocessors_per_superslot = 4", **targets).until(900)
     assert site.requests(since=300) == []
@@ -391,6 +392,30 @@ def test_workers_that_gave_way_to_jobs_with_a_gpu_run_on_although_they_have_none
     site = CompetingSite(1, 8, gpus=2, workers=(WORKERS, backlog()), model=(GPU, backlog()), ci=ci)
     assert site.until(300).jobs_started("ci") > 0
     assert site.workers("workers") > 0
+
+
+def test_workers_that_gave_way_come_back_while_the_other_target_waits_for_a_gpu():
+    targets = {
+        "workers": (WORKERS + memory(4), backlog(seconds=30)),
+        "other": (with_share(WORKERS, 3) + memory(4), jobs((0, 30), seconds=30)),
+        "ci": (ONE_JOB_EACH + "gpus = 1\n" + memory(8), backlog(60, seconds=600)),
+    }
+    site = CompetingSite(1, 16, gpus=1, **targets).until(600)
+    assert site.workers("workers") == 6
+
+
+def test_workers_that_gave_way_are_replaced_after_a_crash():
+    site = CompetingSite(1, 4, workers=(WORKERS, backlog()), ci=(ONE_JOB_EACH, backlog(150, seconds=60)))
+    node = site.until(250).nodes[0]
+    worker, _ = node.agent.scheduler.targets["workers"].local.unfinished()
+    node.end_machine(worker.uuid, "700 crashed", 30)
+    assert site.until(330).workers("workers") == 2
+
+
+def test_workers_that_gave_way_are_replaced_by_a_new_version(monkeypatch):
+    site = Site(monkeypatch, 1, 4, WORKERS, backlog(seconds=5), ci=(ONE_JOB_EACH, backlog(150, seconds=300)))
+    site.deploy(NEW)
+    assert site.watch(200) == [NEW, NEW]
 
 
 def test_a_worker_that_gave_way_is_back_as_soon_as_the_jobs_of_the_other_target_are_done():

@@ -41,6 +41,16 @@ OTHERS_FIRST_SECONDS = 5.0
 """Enough for another target to claim room that has come free."""
 
 
+class GaveWay(msgspec.Struct, frozen=True):
+    """The last time that a busy worker was asked to leave this host for machines that end by themselves."""
+
+    taker: str
+    resource: Resource
+    workers_left: int
+    until: float
+    """Until when its target stays back."""
+
+
 class ScheduledTarget(msgspec.Struct):
     """Everything that the scheduler knows about one target."""
 
@@ -70,8 +80,7 @@ class ScheduledTarget(msgspec.Struct):
     """Since when this host has had more idle machines of it than the space needs."""
     others_first_until: float = -math.inf
     """Until when its probe leaves the room that its last epilog has freed to other targets."""
-    gave_way: tuple[float, Resource] = (-math.inf, Resource.PROCESSORS)
-    """When and for what a busy worker last left here for machines that are not long-running."""
+    gave_way: GaveWay | None = None
     is_candidate: bool = False
     """Whether this factory could start a machine of it now."""
     able_since: float = math.inf
@@ -89,6 +98,10 @@ class ScheduledTarget(msgspec.Struct):
     def may_roll_out(self) -> bool:
         """Return whether it may have machines to replace, or awaits the first one of a new revision."""
         return self.has_long_running or self.has_spares or self.rollout.has_run is False
+
+    @property
+    def workers_here(self) -> int:
+        return sum(one.is_serving for one in self.local.unfinished())
 
     def note_constraint(self, unmet: Rule | None, now: float) -> None:
         self.is_candidate = unmet is None

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.room.standing import Standings
+from vacnet.agent.room.staying_back import stays_back
 from vacnet.api.rules import Reason, Rule
 from vacnet.decide import resources, tickets
 from vacnet.decide.backoff import WindowState
@@ -48,9 +49,9 @@ class Draws(msgspec.Struct, frozen=True):
     def not_staying_back(self, ready: Sequence[ScheduledTarget]) -> list[ScheduledTarget]:
         """Leave out the targets whose workers have lately had to give way here."""
         standings = self._standings()
-        staying = {one.name for one in ready if standings.stays_back(one, self.now)}
+        staying = {one.name for one in ready if stays_back(one, self.capacity, standings, self.now)}
         for name in staying:
-            self.capacity.targets[name].reason = Reason(name, Rule.CHOICE_KEPT)
+            self.capacity.targets[name].reason = Reason(name, Rule.CHOICE_GAVE_WAY)
         return [one for one in ready if one.name not in staying]
 
     def _standings(self) -> Standings:

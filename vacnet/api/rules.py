@@ -80,6 +80,7 @@ class Rule(enum.StrEnum):
     OPEN_NOT_DRAWN = "open.not-drawn"
     CHOICE_PAUSE = "choice.pause"
     CHOICE_KEPT = "choice.kept"
+    CHOICE_GAVE_WAY = "choice.gave-way"
     SHARE_OTHER = "share.other"
     CHOSEN = "chosen"
 
@@ -243,6 +244,7 @@ ADVICE: Mapping[Rule, Advice] = {
     Rule.OPEN_NOT_DRAWN: Advice(_ANY_SECOND),
     Rule.CHOICE_PAUSE: Advice(_ANY_SECOND),
     Rule.CHOICE_KEPT: Advice(_SOON),
+    Rule.CHOICE_GAVE_WAY: Advice("another target goes first"),
     Rule.SHARE_OTHER: Advice("another target goes first"),
     Rule.CHOSEN: Advice("a machine is being started"),
 }

@@ -268,6 +268,12 @@ def _served(check: StartCheck) -> str:
     return f"its queue has {jobs} waiting, and enough machines have been started"
 
 
+def _gave_way(check: StartCheck) -> str:
+    gave_way = check.target.gave_way
+    taker, left = (gave_way.taker, gave_way.until) if gave_way else ("another target", None)
+    return f"a worker has given way to {taker}, which gets the free room here for up to {_until(check, left)}"
+
+
 def _superslot(check: StartCheck) -> str:
     slots = check.capacity.superslots(check.definition, check.now)
     first = f"; the first group ends in {_until(check, slots[0].deadline_at)}" if slots else ""
@@ -360,6 +366,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.OPEN_NOT_DRAWN: "hosts take turns at random, so that not too many machines look for work at once",
     Rule.CHOICE_PAUSE: "this factory could start a machine, but it pauses briefly between decisions",
     Rule.CHOICE_KEPT: "this factory could start a machine, but the room is meant for another target",
+    Rule.CHOICE_GAVE_WAY: _gave_way,
     Rule.SHARE_OTHER: "another target was chosen this time; this factory will choose again in a moment",
     Rule.CHOSEN: _chosen,
 }

@@ -19,6 +19,7 @@ from vacnet.agent.constraints import StartCheck
 from vacnet.agent.long_running.minimum import fits_beside_minimums
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.room.standing import ROUNDING, Standings
+from vacnet.agent.room.staying_back import stays_back
 from vacnet.api.rules import LACKS_ROOM, Rule
 from vacnet.decide import placement
 from vacnet.decide.backoff import PROBES_PART, WindowState
@@ -91,7 +92,7 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
         """Return for how many machines its turn, the minimums and its share of other resources allow room."""
         if self.now < target.starvation.rest_until or not fits_beside_minimums(target, self.capacity):
             return 0
-        if self._standings.stays_back(target, self.now):
+        if stays_back(target, self.capacity, self._standings, self.now):
             return 0
         resource = self._standings.scarcest(target, self.capacity.free(self.now, except_target=target.name))
         if resource is Resource.PROCESSORS:

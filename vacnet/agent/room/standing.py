@@ -22,7 +22,7 @@ from vacnet.decide.resources import Resource
 from vacnet.decide.rule_version import Rules
 from vacnet.decide.shares import fair_shares
 from vacnet.decide.tickets import NO_CAP
-from vacnet.decide.time_slices import WAIT_SECONDS, Party, Round, round_of
+from vacnet.decide.time_slices import Party, Round, round_of
 
 ROUNDING = 1e-6
 
@@ -125,7 +125,7 @@ class Standings(msgspec.Struct, dict=True):
             contender = target.contender(-status.work_leaving)
             contenders.append(replace(contender, running=rate * contender.running))
             sizes[name] = resource.used_by(definition, definition.min_processors) * self.weight
-            wanted = rate * contender.running + sizes[name] * min(_more_machines(target), NO_CAP)
+            wanted = rate * contender.running + sizes[name] * min(more_machines(target), NO_CAP)
             demands[name] = max(rate * contender.running, min(wanted, rate * status.work_possible))
             minimums[name] = min(demands[name], definition.min_machines_running * sizes[name])
             in_use += rate * (contender.running + status.work_leaving)
@@ -167,19 +167,6 @@ class Standings(msgspec.Struct, dict=True):
         users = [one for one in self.targets.values() if one.status.work]
         return {each: sum(_per_processor(each, one) * one.status.work for one in users) for each in Resource}
 
-    def stays_back(self, target: ScheduledTarget, now: float) -> bool:
-        """Return whether a target has lately given way here, and a new worker would have to do so again.
-
-        Machines that end by themselves free room all the time, often less than their successors need.
-        """
-        at, scarce = target.gave_way
-        is_urgent = target.starvation.is_starved or target.demand.for_minimum or target.awaited.processors
-        if is_urgent or now >= at + WAIT_SECONDS:
-            return False
-        if self.of(resources.held_by(target.definition, scarce))[target.name].machines_short > 1:
-            return False
-        return any(_more_machines(one) for one in self.targets.values() if not one.definition.is_long_running)
-
     def party(self, target: ScheduledTarget, resource: Resource) -> Party:
         standing = self.of(resource)[target.name]
         part = standing.fair / max(standing.has, standing.size, ROUNDING)
@@ -207,7 +194,7 @@ def announce_possible(target: ScheduledTarget, capacity: Capacity) -> None:
         target.space.mark_changed()
 
 
-def _more_machines(target: ScheduledTarget) -> float:
+def more_machines(target: ScheduledTarget) -> float:
     """Return how many more machines a target has shown work for."""
     status = target.space.status
     if not target.may_have_work:

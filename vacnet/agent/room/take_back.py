@@ -18,7 +18,7 @@ from random import Random
 import msgspec
 
 from vacnet.agent import spares
-from vacnet.agent.capacity import Capacity, ScheduledTarget
+from vacnet.agent.capacity import Capacity, GaveWay, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.demand_source import TakeOver
 from vacnet.agent.events import AskToLeave, StopMachine
@@ -30,6 +30,7 @@ from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.resources import Resource
 from vacnet.decide.rule_version import Rules
+from vacnet.decide.time_slices import WAIT_SECONDS
 from vacnet.gossip.rows import TICKETS
 from vacnet.outcomes import SPARE_NOT_NEEDED
 
@@ -206,9 +207,9 @@ class TakeBack(msgspec.Struct, dict=True):
                 last = max(last, machine.leave_by or last)
                 continue
             by_signal = machine.is_serving
-            if by_signal and other.demand.waiting and not target.definition.is_long_running:
-                other.gave_way = self.now, resource
             other.local.ask_to_leave(machine, leave_by)
+            if by_signal and other.demand.waiting and not target.definition.is_long_running:
+                other.gave_way = GaveWay(target.name, resource, other.workers_here, self.now + WAIT_SECONDS)
             other.space.mark_changed()
             self.standings.note_asked(other, machine)
             yield AskToLeave(machine.uuid, leave_by, target.name, by_signal=by_signal)

@@ -1,0 +1,38 @@
+"""Keeps long-running workers from taking back at once the room that they have given up.
+
+Machines that end by themselves free their room all the time. A worker that started in it would be asked to
+leave again for the next of them.
+"""
+
+from __future__ import annotations
+
+from vacnet.agent.capacity import Capacity, ScheduledTarget
+from vacnet.agent.constraints import StartCheck
+from vacnet.agent.room.standing import Standings, more_machines
+from vacnet.api.rules import LACKS_ROOM
+from vacnet.decide import resources
+
+
+def stays_back(target: ScheduledTarget, capacity: Capacity, standings: Standings, now: float) -> bool:
+    """Return whether a target leaves this host's free room to the one to which it has lately given way."""
+    gave_way = target.gave_way
+    if gave_way is None or now >= gave_way.until or gave_way.taker not in capacity.targets:
+        return False
+    is_urgent = target.starvation.is_starved or target.demand.for_minimum or target.awaited.processors
+    is_replacing = target.rollout.is_active or target.workers_here < gave_way.workers_left
+    if (
+        is_urgent
+        or is_replacing
+        or not _is_in_the_way(target, capacity.targets[gave_way.taker], capacity, now)
+    ):
+        return False
+    resource = resources.held_by(target.definition, gave_way.resource)
+    return standings.of(resource)[target.name].machines_short <= 1
+
+
+def _is_in_the_way(target: ScheduledTarget, taker: ScheduledTarget, capacity: Capacity, now: float) -> bool:
+    """Return whether the taker wants another machine here, and lacks nothing but what the target uses."""
+    check = StartCheck(taker, capacity, now)
+    if not more_machines(taker) or check.first_unmet() not in {None, *LACKS_ROOM}:
+        return False
+    return all(one.used_by(target.definition, 1) for one in resources.lacking(taker.definition, check.free))
