@@ -396,12 +396,11 @@ def test_workers_that_gave_way_to_jobs_with_a_gpu_run_on_although_they_have_none
 
 def test_workers_that_gave_way_come_back_while_the_other_target_waits_for_a_gpu():
     targets = {
-        "workers": (WORKERS + memory(4), backlog(seconds=30)),
-        "other": (with_share(WORKERS, 3) + memory(4), jobs((0, 30), seconds=30)),
-        "ci": (ONE_JOB_EACH + "gpus = 1\n" + memory(8), backlog(60, seconds=600)),
+        "workers": (WORKERS + memory(4), backlog(20, seconds=30)),
+        "short": (ONE_JOB_EACH + memory(4), jobs((0, 4), seconds=150)),
+        "ci": (ONE_JOB_EACH + "gpus = 1\n" + memory(4), backlog(60, seconds=900)),
     }
-    site = CompetingSite(1, 16, gpus=1, **targets).until(600)
-    assert site.workers("workers") == 6
+    assert CompetingSite(1, 16, gpus=1, **targets).until(300).workers("workers") == 7
 
 
 def test_workers_that_gave_way_are_replaced_after_a_crash():
@@ -412,10 +411,14 @@ def test_workers_that_gave_way_are_replaced_after_a_crash():
     assert site.until(330).workers("workers") == 2
 
 
-def test_workers_that_gave_way_are_replaced_by_a_new_version(monkeypatch):
-    site = Site(monkeypatch, 1, 4, WORKERS, backlog(seconds=5), ci=(ONE_JOB_EACH, backlog(150, seconds=300)))
+def test_workers_that_gave_way_to_a_larger_machine_are_replaced_by_a_new_version(monkeypatch):
+    others = {
+        "large": (ONE_JOB_EACH + "min_processors = 2", backlog(150, seconds=600)),
+        "short": (ONE_JOB_EACH, jobs((100, 1), seconds=80)),
+    }
+    site = Site(monkeypatch, 1, 6, WORKERS, backlog(seconds=5), **others)
     site.deploy(NEW)
-    assert site.watch(200) == [NEW, NEW]
+    assert site.watch(400) == [NEW] * 4
 
 
 def test_a_worker_that_gave_way_is_back_as_soon_as_the_jobs_of_the_other_target_are_done():

@@ -79,7 +79,7 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
             size=target.definition.min_processors * settings.weight,
             startable=startable or int(self._keeps_place(target)),
             left=min(placement.allowed_by_limits(status), self._allowed_by_others(target)),
-            rounds_down=status.workers > 0  # one beyond the share would be asked to leave again
+            rounds_down=self._workers_round_down(target)
             or rounds_down(target.share_factor, self.now - (status.proof_started_at or -math.inf)),
         )
         if not status.has_known_jobs:
@@ -87,6 +87,19 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
         standing = self._standings.of(Resource.PROCESSORS)[target.name]
         lack = -standing.surplus - status.processors_awaited * settings.weight
         return replace(quota, unused=max(0.0, round(lack - quota.deficit, 6)))
+
+    def _workers_round_down(self, target: ScheduledTarget) -> bool:
+        """Return whether a further machine is a long-running worker, or needs the room of one.
+
+        Beyond the share, the one would be asked to leave again, and the other would never be asked.
+        """
+        status, machines = target.space.status, list(self.capacity.machines())
+        workers = [one for one in machines if one.target.is_long_running]
+        if status.workers or not (workers and status.machines_running):
+            return status.workers > 0
+        others = (one for one in machines if not one.target.is_long_running)
+        room = placement.without(self.capacity.whole(), workers)
+        return not placement.frees_gradually(target.definition, room, others)
 
     def _allowed_by_others(self, target: ScheduledTarget) -> int:
         """Return for how many machines its turn, the minimums and its share of other resources allow room."""
