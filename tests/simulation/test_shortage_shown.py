@@ -3,7 +3,16 @@
 import pytest
 
 from tests import wording
-from tests.simulation.competing_site import NO_JOBS, WORKERS, CompetingSite, backlog, jobs, memory
+from tests.simulation.competing_site import (
+    NO_JOBS,
+    ONE_JOB_EACH,
+    WORKERS,
+    CompetingSite,
+    backlog,
+    jobs,
+    memory,
+)
+from tests.simulation.test_competing import with_share
 from tests.simulation.test_minimum import NO_QUEUE, minimum
 from tests.simulation.test_starving import GPU
 from vacnet.agent.room.standing import Standings
@@ -65,6 +74,16 @@ def test_a_target_that_waits_for_its_turn_is_told_when_it_comes():
     assert (waiting.shortage.resource, holders(waiting)) == ("gpus", [("a", 1, 0)])
     assert waiting.shortage.turn in head
     assert site.until(300 + waiting.shortage.turn_in).workers("b") == 1
+
+
+def test_a_target_that_stays_back_is_told_for_whom_and_how_long():
+    others = {
+        "large": (with_share(ONE_JOB_EACH, 2) + "min_processors = 3", backlog(150, seconds=600)),
+        "short": (ONE_JOB_EACH, jobs((100, 1), seconds=80)),
+    }
+    site = CompetingSite(1, 8, app=(with_share(WORKERS, 3), backlog(seconds=5)), **others).until(300)
+    assert site.nodes[0].agent.scheduler.targets["app"].reason.rule == Rule.CHOICE_GAVE_WAY
+    shown(site, "app")
 
 
 def test_no_turn_is_promised_beside_workers_that_never_give_way():

@@ -117,7 +117,7 @@ def _room_kept(why: Why) -> list[str]:
     group = ", capped at its group's shortfall" if kept.lack < wanted - has else ""
     more = f", and the target's own limits allow {quota.left}" if quota.left < NO_CAP else ""
     short = f"short of {plural(quota.machines_short, 'machine')}"
-    rounded = "down, because it is ahead" if quota.rounds_down else "up"
+    rounded = "down, because it is ahead or long-running workers compete" if quota.rounds_down else "up"
     how = f"{kept.lack:g} / {quota.size:g} per machine, rounded {rounded}"
     allowed = f"so {plural(kept.allowed, 'factory')} may keep room"
     return [

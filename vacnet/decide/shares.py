@@ -237,7 +237,7 @@ class Quota(msgspec.Struct, frozen=True, kw_only=True):
     unused: float = 0.0
     """What counted jobs may have beyond the target's share, because other targets have no work for it."""
     rounds_down: bool = False
-    """Whether only whole machines count, because the target has lately had more than its share."""
+    """Whether only whole machines count, as when the target has lately had more than its share."""
 
     @property
     def deficit(self) -> float:
