@@ -403,6 +403,16 @@ def test_workers_that_gave_way_come_back_while_the_other_target_waits_for_a_gpu(
     assert CompetingSite(1, 16, gpus=1, **targets).until(300).workers("workers") == 7
 
 
+def test_workers_that_gave_way_to_two_targets_stay_back_although_they_cannot_reach_their_share():
+    one_a_host = with_share(ONE_JOB_EACH, 4) + "max_machines_per_factory = 1\n"
+    targets = {
+        "workers": (WORKERS + "min_processors = 4", backlog(seconds=30)),
+        "large": (one_a_host + "min_processors = 2", backlog(seconds=40)),
+        "small": (one_a_host, backlog(seconds=30)),
+    }
+    assert CompetingSite(3, 10, **targets).until(500).requests(since=200) == []
+
+
 def test_workers_that_gave_way_are_replaced_after_a_crash():
     site = CompetingSite(1, 4, workers=(WORKERS, backlog()), ci=(ONE_JOB_EACH, backlog(150, seconds=60)))
     node = site.until(250).nodes[0]

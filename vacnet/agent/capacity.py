@@ -42,7 +42,7 @@ OTHERS_FIRST_SECONDS = 5.0
 
 
 class GaveWay(msgspec.Struct, frozen=True):
-    """The last time that a busy worker was asked to leave this host for machines that end by themselves."""
+    """The last time that a busy worker was asked to leave this host for a taker that is not long-running."""
 
     taker: str
     resource: Resource
@@ -80,7 +80,8 @@ class ScheduledTarget(msgspec.Struct):
     """Since when this host has had more idle machines of it than the space needs."""
     others_first_until: float = -math.inf
     """Until when its probe leaves the room that its last epilog has freed to other targets."""
-    gave_way: GaveWay | None = None
+    gave_way: dict[str, GaveWay] = msgspec.field(default_factory=dict)
+    """By taker."""
     is_candidate: bool = False
     """Whether this factory could start a machine of it now."""
     able_since: float = math.inf

@@ -269,8 +269,8 @@ def _served(check: StartCheck) -> str:
 
 
 def _gave_way(check: StartCheck) -> str:
-    gave_way = check.target.gave_way
-    taker, left = (gave_way.taker, gave_way.until) if gave_way else ("another target", None)
+    last = max(check.target.gave_way.values(), key=lambda one: one.until, default=None)
+    taker, left = (last.taker, last.until) if last else ("another target", None)
     return f"a worker has given way to {taker}, which gets the free room here for up to {_until(check, left)}"
 
 

@@ -14,20 +14,24 @@ from vacnet.decide import resources
 
 
 def stays_back(target: ScheduledTarget, capacity: Capacity, standings: Standings, now: float) -> bool:
-    """Return whether a target leaves this host's free room to the one to which it has lately given way."""
-    gave_way = target.gave_way
-    if gave_way is None or now >= gave_way.until or gave_way.taker not in capacity.targets:
+    """Return whether a target leaves this host's free room to one to which it has lately given way."""
+    if not (recent := [one for one in target.gave_way.values() if now < one.until]):
         return False
     is_urgent = target.starvation.is_starved or target.demand.for_minimum or target.awaited.processors
-    is_replacing = target.rollout.is_active or target.workers_here < gave_way.workers_left
-    if (
-        is_urgent
-        or is_replacing
-        or not _is_in_the_way(target, capacity.targets[gave_way.taker], capacity, now)
-    ):
+    is_replacing = target.rollout.is_active or target.workers_here < min(one.workers_left for one in recent)
+    if is_urgent or is_replacing:
         return False
-    resource = resources.held_by(target.definition, gave_way.resource)
-    return standings.of(resource)[target.name].machines_short <= 1
+    for gave_way in recent:
+        taker = capacity.targets.get(gave_way.taker)
+        if taker is None or not _is_in_the_way(target, taker, capacity, now):
+            continue
+        own_short, taker_short = (
+            standings.of(resources.held_by(one.definition, gave_way.resource))[one.name].machines_short
+            for one in (target, taker)
+        )
+        if own_short <= 1 or taker_short > 0:
+            return True
+    return False
 
 
 def _is_in_the_way(target: ScheduledTarget, taker: ScheduledTarget, capacity: Capacity, now: float) -> bool:

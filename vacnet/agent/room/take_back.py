@@ -209,7 +209,8 @@ class TakeBack(msgspec.Struct, dict=True):
             by_signal = machine.is_serving
             other.local.ask_to_leave(machine, leave_by)
             if by_signal and other.demand.waiting and not target.definition.is_long_running:
-                other.gave_way = GaveWay(target.name, resource, other.workers_here, self.now + WAIT_SECONDS)
+                until = self.now + WAIT_SECONDS
+                other.gave_way[target.name] = GaveWay(target.name, resource, other.workers_here, until)
             other.space.mark_changed()
             self.standings.note_asked(other, machine)
             yield AskToLeave(machine.uuid, leave_by, target.name, by_signal=by_signal)
