@@ -29,6 +29,8 @@ CHANCE_MIN = 1e-7
 """An answer that no guess explains, such as a burst, costs all of them the same."""
 BEHIND_MAX = 12.0
 """No score falls further behind the best, so that a few jobs are enough to learn of a change."""
+QUIET_SECONDS, QUIET_BEHIND_MAX = 1800.0, 4.0
+"""The same once the queue has been empty for so long: a wrong guess must not outlive its cause for days."""
 IN_VAIN = 2.0
 """What a useless machine costs the guess that led to it, and all shorter ones."""
 RATE_GAIN, FIRST_GAIN = 0.2, 0.7
@@ -62,6 +64,8 @@ class BootTime:
         self._starts: list[tuple[float, int]] = []
         """When machines were started, and for how many jobs."""
         self._changes = deque([0, 0], maxlen=CHANGES_KEPT)
+        self._used_at = math.inf
+        """When jobs were last counted."""
 
     @property
     def _flow(self) -> int:
@@ -105,6 +109,9 @@ class BootTime:
             for guess in self._guesses:
                 guess.rate *= 1 - RATE_GAIN
             return 0.0
+        if at > self._used_at + QUIET_SECONDS:
+            self._limit_scores(QUIET_BEHIND_MAX)
+        self._used_at = at
         fade, flow = math.exp(-(change < 0) / MEMORY_FALLS), self._flow
         for guess in self._guesses:
             rate, taken = min(guess.rate, 2 * flow), self._booted(guess.seconds, since, at)
@@ -118,15 +125,18 @@ class BootTime:
                 guess.rate = max(0.0, guess.rate + RATE_GAIN * (change + taken - guess.rate))
             else:  # a flow may have just begun
                 guess.rate = FIRST_GAIN * change
-        least = max(guess.score for guess in self._guesses) - BEHIND_MAX
-        for guess in self._guesses:
-            guess.score = max(guess.score, least)
+        self._limit_scores(BEHIND_MAX)
         haste = HASTE_IN_FLOW if flow else HASTE
         unseen = max(GUESSES[0], (at - since) / LATEST)  # shorter boots all end between two answers
         self._best = max(
             self._guesses, key=lambda guess: guess.score - haste * math.log2(max(1.0, guess.seconds / unseen))
         )
         return self._best.hidden + max(0, -change)
+
+    def _limit_scores(self, behind: float) -> None:
+        least = max(guess.score for guess in self._guesses) - behind
+        for guess in self._guesses:
+            guess.score = max(guess.score, least)
 
     def _booted(self, guess: float, since: float, until: float) -> float:
         """Return for how many jobs machines reached the queue between two times, if a guess is right."""

@@ -28,6 +28,16 @@ def test_three_jobs_are_enough_to_learn_it(boot_seconds):
     assert boot_time.earliest_seconds <= boot_seconds <= boot_time.latest_seconds
 
 
+@pytest.mark.parametrize("boot_seconds", [27, 182])
+def test_after_a_quiet_hour_two_jobs_correct_or_confirm_it(boot_seconds):
+    boot_time = BootTime()
+    for since in range(0, 10_000, 1000):
+        one_job(boot_time, since, 182)
+    boot_time.note_start(2, 13_000)
+    learn(boot_time, 13_000, [2] * math.ceil(boot_seconds / PERIOD) + [0])
+    assert boot_time.earliest_seconds <= boot_seconds <= boot_time.latest_seconds
+
+
 def test_a_burst_whose_count_stands_still_is_taken_to_be_booting_however_quick_machines_were():
     boot_time = BootTime()
     for since in range(0, 2000, 100):
