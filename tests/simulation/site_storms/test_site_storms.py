@@ -41,6 +41,11 @@ def test_workers_do_not_flap_beside_machines_for_one_job_each():
 
 
 @pytest.mark.medium
+def test_no_worker_vacates_while_another_target_takes_room_back_on_its_host():
+    assert failure_of(draw(783281255)) == ""
+
+
+@pytest.mark.medium
 def test_a_probe_does_not_wait_ever_longer_for_the_room_of_spare_workers():
     assert failure_of(draw(5209810)) == ""
 
