@@ -159,7 +159,7 @@ class LocalTarget(msgspec.Struct):
         self.nowork_ends = [end for end in self.nowork_ends if end > empty_at]
         if (self.self_check.nowork_at or math.inf) <= empty_at:
             self.self_check.nowork_at = None
-        if self.window.opened_at < empty_at:
+        if self.window.opened_at < empty_at and (self.window.length_seconds or self.window.streak):
             self.window = structs.replace(self.window, length_seconds=0.0, streak=0)
         return before != (self.window, self.nowork_ends)
 

@@ -83,8 +83,10 @@ class QueueCounter:
         last, now = self._expansion, time.monotonic()
         if last and last.target is target and target.revision and now < last.at + REREAD_SECONDS:
             return last.queue
-        if queue.has_variables:
+        if queue.has_variables and target.environment_file:
             queue = queue.expanded(await self._files.run("environment_file", partial(read_variables, target)))
+        elif queue.has_variables:
+            queue = queue.expanded(read_variables(target))
         self._expansion = _Expansion(target, queue, now)
         return queue
 

@@ -6,6 +6,7 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any
 
 from redis import exceptions
@@ -17,6 +18,8 @@ from vacnet.problems import Problem
 Command = tuple[str | bytes | float, ...]
 Run = Callable[..., Awaitable[list[Any]]]
 """Sends commands together, and returns their replies."""
+PACKED_COMMANDS_MAX = 2048
+"""Each poll repeats the commands of the last one, so a connection keeps this many in their encoded form."""
 
 _REFUSALS = {
     "without any password|no password is set": Problem(
@@ -84,6 +87,7 @@ class RedisConnection(Connection):
         )
         self.link = link
         self._listener: asyncio.Task[None] | None = None
+        self._pack = lru_cache(PACKED_COMMANDS_MAX)(self.pack_command)
 
     async def _connect(self) -> None:
         self._reader, self._writer = await self.link.open()
@@ -105,7 +109,7 @@ class RedisConnection(Connection):
 
     async def send(self, *commands: Command) -> None:
         if commands:
-            await self.send_packed_command(self.pack_commands(commands))
+            await self.send_packed_command(b"".join(part for one in commands for part in self._pack(*one)))
 
     async def receive(self, count: int) -> list[Any]:
         """Read so many replies, which may be errors."""

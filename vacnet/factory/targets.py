@@ -55,7 +55,7 @@ class TargetCatalog:
 
     def repositories(self, is_declined: Callable[[str], bool]) -> set[str]:
         """Return the CernVM-FS repositories that this host must provide to machines."""
-        accepted = (target for target in self.all() if not is_declined(target.name))
+        accepted = (one for one in self.all() if one.cvmfs_repositories and not is_declined(one.name))
         return {name for target in accepted for name in target.host_repositories}
 
     def refused(self) -> tuple[Flaw, ...]:

@@ -233,7 +233,7 @@ class Broadcaster:
     def _announce(self, kind: Type) -> None:
         core, now = self._core, self._core.now
         to = addresses_of(core.reachable())
-        for page in self._pages():
+        for page in self._pages() if to else ():
             padding = bytes(0 if page.rows or page.factory else constants.BEAT_PADDING_BYTES)
             span = page.start, page.end, page.latest
             message = Announce(*span, self._urgent, page.factory, page.rows, padding)

@@ -23,7 +23,7 @@ from vacnet.machines.spec import Sources
 from vacnet.problems import Problem, ProblemError
 
 CHECK_SECONDS = 5.0
-RECHECKED_MAX = 20
+RECHECKED_MAX = 10
 """Targets that had all their files take turns, so many in each round. A start checks them anyway."""
 
 
