@@ -115,9 +115,15 @@ def _wait(site, name, jobs, hangs, most):
     for node in site.nodes.values():
         for machine in node.running(name):
             node.end(machine.uuid, "", "its jobs are done")
-    site.clock.run_until(site.clock.now + 2 * _look_seconds(site, name))
+    site.clock.run_until(site.clock.now + 2 * _look_seconds(site, name) + _crash_seconds(site.targets[name]))
     site.clock.run_until(max([site.clock.now, *_costly_back_off_ends(site, began)]))
     return wait
+
+
+def _crash_seconds(target):
+    """Return for how long it shows that the check has ended young workers, which looks like a crash."""
+    is_replaced = target.is_long_running and target.spare_machines
+    return target.backoff_seconds + target.fizzle_seconds if is_replaced else 0
 
 
 def _await_leaving(site):
