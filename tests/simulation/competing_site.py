@@ -20,6 +20,10 @@ def backlog(at=0, **options):
     return jobs((at, 100_000), **options)
 
 
+def with_share(options, share):
+    return options.replace("target_share = 1", f"target_share = {share}")
+
+
 def memory(gib):
     return f'memory_per_processor = "{gib} GiB"\n'
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.simulation.competing_site import ONE_JOB_EACH, WORKERS, backlog, jobs, with_share
 from tests.simulation.deployed_site import BROKEN, BUSY, MISSING, NEW, NO_JOBS, OLD, PULLED, STAYS, Site
 from tests.simulation.workers import ASKS
 from vacnet.agent.events import HostChanged, HostFacts, Stopping
@@ -89,6 +90,37 @@ def test_a_rival_leaves_vacated_room_to_the_replacement(monkeypatch):
     site.deploy(NEW)
     assert site.watch(400) == [NEW] * workers
     assert site.run.machines("rival", since=200) == []
+
+
+def test_vacated_room_is_used_while_another_target_waits_for_a_long_job_to_end(monkeypatch):
+    others = {
+        "video": (with_share(WORKERS, 3), backlog(20, seconds=1200)),
+        "mail": (WORKERS, backlog(190, seconds=5)),
+    }
+    options = with_share(WORKERS, 8) + "max_machines_running = 4"
+    site = Site(monkeypatch, 1, 8, options, backlog(seconds=5), **others)
+    site.deploy(NEW)
+    assert site.watch(400) == [NEW] * 4
+    assert site.run.processors()["mail"] == 0
+
+
+def test_vacated_room_does_not_go_to_a_reservation(monkeypatch):
+    others = {
+        "small": (ONE_JOB_EACH, jobs((0, 12), (100, 1000), seconds=1500)),
+        "large": (ONE_JOB_EACH + "min_processors = 2", backlog(100, seconds=600)),
+    }
+    site = Site(monkeypatch, 1, 24, with_share(WORKERS, 2), backlog(seconds=300), **others)
+    site.deploy(NEW)
+    assert NEW in site.watch(500)
+    assert site.fewest >= 9
+
+
+def test_a_target_that_waits_for_room_does_not_count_on_vacated_room(monkeypatch):
+    mail = (WORKERS, backlog(220, seconds=5))
+    site = Site(monkeypatch, 1, 8, with_share(WORKERS, 7), backlog(seconds=30), mail=mail)
+    site.deploy(NEW)
+    site.watch(75)
+    assert site.run.processors()["mail"] == 1
 
 
 @pytest.mark.parametrize("loss", ["rival", "drain", "dead host"])

@@ -345,7 +345,14 @@ class Capacity(msgspec.Struct):
 
     def free(self, now: float, *, except_target: str = "") -> Resources:
         """Return what machines and claims leave free; claims for `except_target` are ignored."""
-        return placement.without(self.unclaimed(now), self._claimed(except_target, now))
+        unclaimed, own = self.unclaimed(now), self.targets.get(except_target)
+        free = placement.without(unclaimed, self._claimed(except_target, now))
+        if own is None or not own.rollout.is_active:
+            return free
+        # Others may be due more room than is free, but not that which is vacated for successors.
+        starting = (one.allocation for one in own.local.unfinished() if not one.running)
+        vacated = placement.without(placement.freed(placement.NOTHING, own.rollout.room_kept()), starting)
+        return placement.at_least(free, vacated, unclaimed)
 
     def room_in(self, target: ScheduledTarget, now: float) -> float | None:
         """Return the seconds until one more machine of a target fits at the latest, or None for never.

@@ -59,6 +59,9 @@ class Resources(msgspec.Struct, frozen=True):
         return replace(self, gpus=self.gpus * machines_per_gpu, gpu_places=(machines_per_gpu,) * self.gpus)
 
 
+NOTHING = Resources(0, 0, 0, 0)
+
+
 class Allocation(msgspec.Struct, frozen=True):
     """What a machine uses, or what is claimed or reserved for machines."""
 
@@ -79,6 +82,15 @@ def without(free: Resources, taken: Iterable[Allocation]) -> Resources:
 
 def freed(free: Resources, ended: Iterable[Allocation]) -> Resources:
     return _changed(free, ended, 1)
+
+
+def at_least(free: Resources, least: Resources, most: Resources) -> Resources:
+    """Return `free`, with each resource raised to `least` as far as `most` allows."""
+    names = "processors", "memory_bytes", "disk_bytes", "gpus"
+    amounts = {
+        name: max(getattr(free, name), min(getattr(least, name), getattr(most, name))) for name in names
+    }
+    return replace(free, **amounts)
 
 
 def _changed(free: Resources, allocations: Iterable[Allocation], sign: int) -> Resources:

@@ -41,7 +41,7 @@ def test_workers_do_not_flap_beside_machines_for_one_job_each():
 
 
 @pytest.mark.medium
-def test_no_worker_vacates_while_another_target_takes_room_back_on_its_host():
+def test_a_rollout_keeps_its_floor_while_another_target_takes_room_back():
     assert failure_of(draw(783281255)) == ""
 
 

@@ -156,17 +156,16 @@ class OwnRollout(msgspec.Struct):
         machines = (one for vacancy in self.vacancies for one in vacancy.machines if not one.waits)
         return [] if self.is_stopped else [one.allocation for one in machines if not one.unfinished]
 
+    def is_vacating(self, machine: OwnMachine) -> bool:
+        """Return whether a machine's room will go to its successor."""
+        return not self.is_stopped and any(machine is one for each in self.vacancies for one in each.machines)
+
     @property
     def _vacating(self) -> int:
         return sum(len(one.machines) for one in self.vacancies)
 
     def save(self, target: str) -> Iterator[PersistRollout]:
         return self.at_start.save(target, self._vacating)
-
-    def give_up_vacancies(self) -> None:
-        """Leave the room to a target that is below its share, and would have got it without the rollout."""
-        self.at_start.lower(self._vacating)
-        self.vacancies = []
 
     def _fill_vacancies(self, successor: OwnMachine) -> None:
         """A successor that has the slots of several machines stands for all of them."""

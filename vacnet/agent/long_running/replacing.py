@@ -34,8 +34,6 @@ class Replacing(msgspec.Struct):
         target, own = self.target, self.target.rollout
         if target.demand.kind is DemandKind.UNANSWERED:  # workers most likely lack their broker too
             own.forget_failures(since=target.space.status.answered_at)
-        if own.vacancies and self._is_room_awaited_by_others():
-            own.give_up_vacancies()
         self.due = own.review(target.local, self.now)
         others = Replacement().plus([one.row.rollout for one in target.space.totals.rollouts.values()])
         own.set_active(self.now, is_active=others.plus([own.row(target.local, self.now)]).is_active)
@@ -44,20 +42,12 @@ class Replacing(msgspec.Struct):
         self._review_room(target.space.plan().vacate if sums.is_active else NOBODY)
         return sums != before
 
-    def _is_room_awaited_by_others(self) -> bool:
-        return any(one.processors_kept for one in self._others())
-
-    def _others(self) -> Iterator[ScheduledTarget]:
-        return (one for one in self.capacity.targets.values() if one is not self.target)
-
     def _review_room(self, allowed: Size) -> None:
         """Note whether this host could make room for a missing successor, and whether any host can."""
         own, now = self.target.rollout, self.now
         is_full = allowed.slots > 0 and lacks_only_room(StartCheck(self.target, self.capacity, now))
         is_full = is_full and self.capacity.left_by_cap(self.target, now) >= 0  # leavers may exceed the cap
-        # Room that is vacated while another target takes some back would go to that, and lower the floor.
-        is_taken_back = is_full and any(one.awaited.processors for one in self._others())
-        first = next(self._groups(), []) if is_full and not is_taken_back else []
+        first = next(self._groups(), []) if is_full else []
         own.can_vacate = 0 < len(first) <= allowed.workers
         own.waits_since = min(own.waits_since, now) if own.can_vacate else math.inf
         if now < own.waits_since + ROOM_SECONDS:

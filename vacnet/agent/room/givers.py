@@ -170,8 +170,15 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
     @property
     def is_room_coming(self) -> bool:
         """Whether the machines that were ever asked leave enough, however long their jobs take."""
-        asked = [pair for pair in self.machines if pair[1].leave_by is not None]
-        return self.fitting(asked) > 0
+        return self.fitting(self._asked) > 0
+
+    @property
+    def _asked(self) -> list[Leaver]:
+        """The machines that were asked to leave, unless that was for a successor in another target."""
+        asked = ((other, one) for other, one in self.machines if one.leave_by is not None)
+        return [
+            (other, one) for other, one in asked if other is self.taker or not other.rollout.is_vacating(one)
+        ]
 
     def room_without(self, leavers: Sequence[Leaver]) -> placement.Resources:
         ended = self.check.capacity.epilogs.values()
@@ -193,7 +200,7 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
         needed, wanted = int(min(needed, allowed)), int(min(max(needed, for_idle), allowed))
         if wanted <= 0:
             return Leavers()
-        leaving = [pair for pair in self.machines if pair[1].is_leaving]
+        leaving = [pair for pair in self._asked if pair[1].is_leaving]
         idle = [pair for pair in self.idle if _has_started_up(*pair, now)]
         if idle or self.taker.awaited.is_guess:  # no use in waiting for a job to end
             leaving = [pair for pair in leaving if now < (pair[1].leave_by or now) + GUESS_SECONDS]
