@@ -13,6 +13,7 @@ from tests.simulation.competing_site import (
     backlog,
     jobs,
     memory,
+    with_share,
 )
 from tests.simulation.deployed_site import NEW, Site
 from vacnet.agent import members, readiness
@@ -25,10 +26,6 @@ JOINS = ONE_JOB_EACH + "yield_seconds = 60\nmin_wallclock_seconds = 600\n"
 STAYS = backlog(more="stays = true")
 SELDOM_POLLED = WORKERS + "work_seconds = 60\n"
 UNCOUNTED = "counts_running = false"
-
-
-def with_share(options, share):
-    return options.replace("target_share = 1", f"target_share = {share}")
 
 
 def trickle(per_hour, seconds, boot=3):
@@ -401,6 +398,15 @@ def test_workers_that_gave_way_come_back_while_the_other_target_waits_for_a_gpu(
         "ci": (ONE_JOB_EACH + "gpus = 1\n" + memory(4), backlog(60, seconds=900)),
     }
     assert CompetingSite(1, 16, gpus=1, **targets).until(300).workers("workers") == 7
+
+
+def test_workers_that_gave_way_come_back_if_the_host_cannot_hold_another_machine_of_the_taker():
+    targets = {
+        "workers": (WORKERS + memory(4), backlog(seconds=30)),
+        "short": (ONE_JOB_EACH + memory(4), jobs((0, 5), seconds=200)),
+        "ci": (with_share(ONE_JOB_EACH, 8) + memory(36), backlog(60, seconds=1800)),
+    }
+    assert CompetingSite(1, 32, **targets).until(450).workers("workers") == 7
 
 
 def test_workers_that_gave_way_to_two_targets_stay_back_although_they_cannot_reach_their_share():

@@ -11,8 +11,8 @@ from tests.simulation.competing_site import (
     backlog,
     jobs,
     memory,
+    with_share,
 )
-from tests.simulation.test_competing import with_share
 from tests.simulation.test_minimum import NO_QUEUE, minimum
 from tests.simulation.test_starving import GPU
 from vacnet.agent.room.standing import Standings

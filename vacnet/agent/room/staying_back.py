@@ -10,7 +10,7 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.room.standing import Standings, more_machines
 from vacnet.api.rules import LACKS_ROOM
-from vacnet.decide import resources
+from vacnet.decide import placement, resources
 
 
 def stays_back(target: ScheduledTarget, capacity: Capacity, standings: Standings, now: float) -> bool:
@@ -38,5 +38,8 @@ def _is_in_the_way(target: ScheduledTarget, taker: ScheduledTarget, capacity: Ca
     """Return whether the taker wants another machine here, and lacks nothing but what the target uses."""
     check = StartCheck(taker, capacity, now)
     if not more_machines(taker) or check.first_unmet() not in {None, *LACKS_ROOM}:
+        return False
+    own = (one.allocation for one in taker.local.unfinished())
+    if not placement.fits(taker.definition, placement.without(capacity.whole(), own)):
         return False
     return all(one.used_by(target.definition, 1) for one in resources.lacking(taker.definition, check.free))
