@@ -5,7 +5,7 @@ import pytest
 from tests.simulation.competing_site import ONE_JOB_EACH, WORKERS, backlog, jobs, with_share
 from tests.simulation.deployed_site import BROKEN, BUSY, MISSING, NEW, NO_JOBS, OLD, PULLED, STAYS, Site
 from tests.simulation.workers import ASKS
-from vacnet.agent.events import HostChanged, HostFacts, Stopping
+from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, Stopping
 
 pytestmark = pytest.mark.medium
 
@@ -113,6 +113,24 @@ def test_vacated_room_does_not_go_to_a_reservation(monkeypatch):
     site.deploy(NEW)
     assert NEW in site.watch(500)
     assert site.fewest >= 9
+
+
+def test_vacated_room_that_a_rival_took_does_not_hold_up_the_next_version(monkeypatch):
+    site = Site(monkeypatch, 1, 4, WORKERS, backlog(seconds=5), mail=(WORKERS, backlog(260, seconds=5)))
+    site.deploy(MISSING)
+    site.watch(200)
+    site.deploy(NEW)
+    assert site.watch(300) == [NEW] * 2
+
+
+def test_vacated_room_is_released_if_its_target_is_held_while_the_image_is_missing(monkeypatch):
+    large = (WORKERS + "min_processors = 4", backlog(400, seconds=5))
+    site = Site(monkeypatch, 1, 4, WORKERS, backlog(seconds=5), large=large)
+    site.deploy(MISSING)
+    site.watch(40)
+    site.nodes[0].tell(HoldOrdered("app", held=True, reason="repair"))
+    site.watch(200)
+    assert site.run.processors()["large"] == 4
 
 
 def test_a_target_that_waits_for_room_does_not_count_on_vacated_room(monkeypatch):

@@ -150,7 +150,7 @@ class LocalTarget(msgspec.Struct):
     def end_pauses(self, now: float) -> None:
         """Try the target again on this host. A suspicion stays, because hooks may call this often."""
         self.back_off = structs.replace(self.back_off, until=min(self.back_off.until, now))
-        self.not_made_until = 0.0
+        self.not_made_until = min(self.not_made_until, now)
         self.emptied_until, self.nowork_ends = 0.0, []
 
     def excuse_noworks(self, empty_at: float) -> bool:

@@ -191,7 +191,9 @@ class OwnRollout(msgspec.Struct):
             elif now >= _passes_at(machine):
                 self._note_work(machine, was_on_trial=self._on_trial.pop(machine.uuid, None) is not None)
             due.append(_passes_at(machine))
-        if not local.not_made_seconds:  # otherwise a successor waits for its image
+        if now < (retried_until := local.not_made_until + VACATED_SECONDS) and local.not_made_seconds:
+            due.append(retried_until)  # a successor waits for its image
+        else:
             self.vacancies = [one for one in self.vacancies if now < one.expires_at]
         due += [self._lasts_at, *(one.expires_at for one in self.vacancies)]
         return min((at for at in due if at > now), default=math.inf)
