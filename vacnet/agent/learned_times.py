@@ -49,7 +49,8 @@ class LearnedTimes(msgspec.Struct):
     def learn(self, target: Target, proof_age_seconds: float, nowork_life_seconds: float) -> bool:
         """Take the greatest times in any row; return whether that changes anything."""
         before = self.proof_age_seconds, self.nowork_life_seconds
-        leave_in_time = 0 < nowork_life_seconds < target.fizzle_seconds
+        is_known = nowork_life_seconds > 0 or target.is_long_running  # sound workers never show such a life
+        leave_in_time = is_known and nowork_life_seconds < target.fizzle_seconds
         self.proof_age_seconds = 0.0 if leave_in_time else max(self.proof_age_seconds, proof_age_seconds)
         self.nowork_life_seconds = nowork_life_seconds
         return before != (self.proof_age_seconds, self.nowork_life_seconds)
