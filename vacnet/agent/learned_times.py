@@ -78,8 +78,11 @@ class LearnedTimes(msgspec.Struct):
         self.usual_life_seconds = usual + LIFE_GAIN * (seconds - usual)
 
     def likely_end(self, machine: OwnMachine, now: float) -> float:
-        """Return when a machine will probably end. One that is older than usual goes on for a while."""
-        if not self.usual_life_seconds:
+        """Return when a machine will probably end. One that is older than usual goes on for a while.
+
+        Long-running workers end when they are asked, so earlier lives say nothing about them.
+        """
+        if not self.usual_life_seconds or machine.definition.is_long_running:
             return math.inf
         age = now - machine.created_at
         return min(machine.deadline_at, now + max(self.usual_life_seconds - age, OVERRUN_PART * age))
