@@ -240,15 +240,27 @@ class Agent:
                 continue
             changed[event.target], queue = target, target.local.queue
             if isinstance(event, events.QueueAnswered):
-                target.space.source.record_answer(event, now)
-                target.space.mark_changed()
-                if event.waiting == 0 and target.space.is_dormant:
-                    queue.fall_in_step(target.definition, now)
+                self._take_answer(target, event, now)
             else:
                 queue.is_wanted_now |= event.is_back
                 queue.hurry(GAP_SECONDS_MIN if target.status.processors else GAP_SECONDS_COLD, now)
         if changed:
             self._refresh(list(changed.values()), now)
+
+    def _take_answer(self, target: ScheduledTarget, answer: events.QueueAnswered, now: float) -> None:
+        space, queue = target.space, target.local.queue
+        before = queue.state
+        space.source.record_answer(answer, now)
+        if answer.waiting == 0 and space.is_dormant:
+            queue.fall_in_step(target.definition, now)
+        row = self.gossip.table.me.targets.find(target.name)
+        is_repeated = answer.waiting == 0 and queue.state == before and not target.has_bug
+        if row and row.waiting_at is not None and is_repeated and space.is_at_rest(now):
+            row = replace(row, waiting_at=queue.answered_at, asking_seconds=queue.asking_seconds)
+            space.repeat_answer(self.settings.factory, row, now)
+            self.gossip.set_target_row(row, now)
+        else:
+            space.mark_changed()
 
     def _receive(self, event: events.DatagramReceived, now: float) -> None:
         """Handle a datagram. Heartbeats and junk cost next to nothing."""
@@ -265,7 +277,7 @@ class Agent:
         if now >= self._next_decision_at():
             self._decide(now)
         elif now >= self.scheduler.ask_at:
-            self._refresh([one for one in self.scheduler.targets.values() if now >= one.local.queue.due], now)
+            self._refresh([one for one in self.scheduler.targets.values() if now >= one.refresh_at], now)
         self._collect()
 
     def _refresh(self, targets: Sequence[ScheduledTarget], now: float) -> None:

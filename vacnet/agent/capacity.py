@@ -101,6 +101,11 @@ class ScheduledTarget(msgspec.Struct):
         return self.has_long_running or self.has_spares or self.rollout.has_run is False
 
     @property
+    def refresh_at(self) -> float:
+        """When its queue may have to be asked, or has been silent for too long."""
+        return min(self.local.queue.due, math.inf if self.has_bug else self.space.expires_at)
+
+    @property
     def workers_here(self) -> int:
         return sum(one.is_serving for one in self.local.unfinished())
 

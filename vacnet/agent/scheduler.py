@@ -248,7 +248,7 @@ class Scheduler:
     def _find_ready(self, members: CountedMembers, now: float) -> list[ScheduledTarget]:
         """Make room where that is due; return the targets that could claim or start a machine now."""
         self._take_back(members, now)
-        updates = (target.space.next_update(now) for target in self.in_turn())
+        updates = (target.space.next_decision(now) for target in self.in_turn())
         self.wake(min(updates, default=members.changes_at))
         keep_room = self.keep_room(now)
         for target in self.in_turn(self.targets[name] for name in self.large):
@@ -289,10 +289,10 @@ class Scheduler:
             return
         before = target.space.effect_of_answers(now)
         self._update(target, now)
-        self.wake(target.space.next_update(now) if target.space.effect_of_answers(now) == before else now)
+        self.wake(target.space.next_decision(now) if target.space.effect_of_answers(now) == before else now)
 
     def plan_asking(self) -> None:
-        self.ask_at = min([target.local.queue.due for target in self.targets.values()], default=math.inf)
+        self.ask_at = min([target.refresh_at for target in self.targets.values()], default=math.inf)
 
     def _total_processors(self, now: float) -> None:
         if now >= self._totalled_at + TOTALS_SECONDS or self.members(now) is not self._totalled:

@@ -42,6 +42,9 @@ from vacnet.decide.target_status import (
 from vacnet.decide.tickets import Growth
 from vacnet.gossip.rows import BackoffWindow, TargetRow, merge_holds, merge_windows
 
+REST_PERIODS = 2
+"""A dormant target learns nothing more from its empty queue after so many times `work_seconds`."""
+
 
 def own_report(local: LocalTarget, settings: AgentSettings, now: float) -> TargetReport:
     """Return this factory's own report about a target, without it being a candidate."""
@@ -73,8 +76,13 @@ class SpaceTarget(msgspec.Struct):
     """For how many more spare machines this host sees room and share in the space."""
     replacement: Replacement = Replacement()
     """How far the space is with replacing outdated machines."""
+    expires_at: float = math.inf
+    """When the answer that keeps it dormant expires."""
     _valid_until: float | None = None
     """When the time alone outdates the status; None if a change already has."""
+    _changes_at: float = math.inf
+    """The same, if the queue keeps answering."""
+    _dormant_since: float = math.inf
     _members: CountedMembers | None = None
     _scale: Scale = backoff.ANY_SCALE
     _own: TargetReport | None = None
@@ -88,6 +96,11 @@ class SpaceTarget(msgspec.Struct):
     def next_update(self, now: float) -> float:
         """Return when the next update is needed."""
         return now if self._valid_until is None else self._valid_until
+
+    def next_decision(self, now: float) -> float:
+        """Return when it needs a decision. That a dormant target's answer expires needs only an update."""
+        is_dormant = self.expires_at < math.inf and self._valid_until is not None
+        return self._changes_at if is_dormant else self.next_update(now)
 
     def mark_changed(self) -> None:
         """Update the target at the next decision."""
@@ -180,16 +193,39 @@ class SpaceTarget(msgspec.Struct):
         yield from self.ask_if_due(now)
         ends = [claim.expires_at for claim in status.claims]
         ends += [kept.kept_at + RESERVATION_SECONDS_MAX for kept in status.reservations]
-        ends += [at for at in (local.queue.expires_at(status), self._orders.due(status, now)) if at > now]
+        ends += [at for at in (self._orders.due(status, now),) if at > now]
         ends.append(self.source.next_change(now))
         ends.append(self._review_overflow(settings.overflow_after_seconds, members, now))
-        self._valid_until = min((members.changes_at, local.next_change(now), *ends))
+        self._changes_at = min((members.changes_at, local.next_change(now), *ends))
+        self._set_validity(now)
+        self._dormant_since = min(self._dormant_since, now) if self.is_dormant else math.inf
         if _has_changed(window, local.window):
             yield PersistWindow(local.target.name, local.window)
         if hold.identity != local.hold.identity:
             yield PersistHold(local.target.name, local.hold)
         if restarts != local.restarts:
             yield PersistRestart(local.target.name, local.restarts)
+
+    def _set_validity(self, now: float) -> None:
+        expires_at = self.local.queue.expires_at(self.status)
+        expires_at = expires_at if expires_at > now else math.inf
+        self._valid_until = min(self._changes_at, expires_at)
+        self.expires_at = expires_at if self.is_dormant else math.inf
+
+    def is_at_rest(self, now: float) -> bool:
+        """Return whether the same answer again would change nothing but its time."""
+        has_settled = now >= self._dormant_since + REST_PERIODS * self.local.target.work_seconds
+        return has_settled and now < self.next_update(now) and not self.source.needs_every_answer
+
+    def repeat_answer(self, factory: str, row: TargetRow, now: float) -> None:
+        """Take the times of an answer that `is_at_rest` allows, without the cost of an update."""
+        report = self.totals.reports[factory]
+        repeated = replace(report.row, waiting_at=row.waiting_at, asking_seconds=row.asking_seconds)
+        self.totals.put(replace(report, row=repeated))
+        answer, answered_at = self.totals.maxima.answer, self.totals.maxima.answered_at
+        self.status = replace(self.status, answer=answer, answered_at=answered_at)
+        self.status_with_us = replace(self.status_with_us, answer=answer, answered_at=answered_at)
+        self._set_validity(now)
 
     def ask_if_due(self, now: float) -> Iterator[AskQueue]:
         local, status = self.local, self.status

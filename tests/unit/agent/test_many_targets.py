@@ -8,9 +8,11 @@ from msgspec.structs import replace
 
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
+from vacnet.agent.space_target import SpaceTarget
 from vacnet.api.rules import Rule
 from vacnet.config.model import Target
 from vacnet.config.queue import Queue, QueueKind
+from vacnet.decide.demand import DemandKind
 
 FEW, MANY = 15, 120
 
@@ -120,3 +122,48 @@ def test_a_queue_that_failed_is_polled_as_soon_as_its_broker_is_back():
     agent.effects()
     agent.handle(events.QueueChanged("q0", is_back=True), 2.0)
     assert any(isinstance(one, events.AskQueue) for one in agent.effects())
+
+
+def run_at_rest(agent, since, until, waiting=0):
+    """Wake the agent whenever it asks for it, and answer each poll; None lets the polls hang."""
+    while (now := max(since, agent.next_timer())) < until:
+        agent.handle(events.Woke(0), now)
+        asked = [one.target.name for one in agent.effects() if isinstance(one, events.AskQueue)]
+        if asked and waiting is not None:
+            agent.handle(events.QueueNews(tuple(events.QueueAnswered(name, waiting) for name in asked)), now)
+
+
+def make_resting_agent():
+    agent = make_agent(1, queue=Queue(kind=QueueKind.RQ, url="redis://broker"))
+    run_at_rest(agent, 0.0, 31.0)
+    return agent, agent.scheduler.targets["q0"]
+
+
+def test_a_queue_that_stays_empty_causes_no_decision_and_no_update(monkeypatch):
+    agent, _ = make_resting_agent()
+    decision, updates, update = agent.decision, [], SpaceTarget.update
+    monkeypatch.setattr(SpaceTarget, "update", lambda *given: updates.append(given) or update(*given))
+    run_at_rest(agent, 31.0, 121.0)
+    assert agent.decision is decision
+    assert not updates
+
+
+def test_each_answer_of_a_queue_that_stays_empty_is_shown_and_passed_on():
+    agent, target = make_resting_agent()
+    run_at_rest(agent, 31.0, 121.0)
+    assert target.status.answered_at == 120.0
+    assert agent.gossip.table.me.targets["q0"].waiting_at == 120.0
+
+
+def test_the_last_answer_of_an_empty_queue_expires_in_time_when_its_polls_hang():
+    agent, target = make_resting_agent()
+    run_at_rest(agent, 31.0, 44.9, waiting=None)
+    assert target.demand.kind is DemandKind.LONG_RUNNING
+    run_at_rest(agent, 44.9, 45.1, waiting=None)
+    assert target.demand.kind is DemandKind.UNANSWERED
+
+
+def test_a_job_in_a_queue_that_was_empty_for_long_starts_a_worker():
+    agent, target = make_resting_agent()
+    run_at_rest(agent, 31.0, 39.0, waiting=1)
+    assert target.status.workers == 1

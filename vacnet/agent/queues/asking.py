@@ -81,6 +81,11 @@ class QueueWatch(msgspec.Struct):
             return Asking.NO_COMMAND
         return Asking.FAILED if self.failures else Asking.ABLE
 
+    @property
+    def state(self) -> tuple[int, int, bool, int]:
+        """What the last poll has found, without its time."""
+        return self.waiting, self.running, self.has_moved, self.failures
+
     def enable(self, now: float, *, is_enabled: bool, is_held: bool) -> bool:
         """Begin or cease to use the command; return whether that is a change."""
         if (is_enabled, is_held) == (self.since is not None, self.is_held):
