@@ -62,6 +62,9 @@ class Failover:
 
     async def _poll(self, *, may_share: bool) -> dict[Poller, Count]:
         """Return the answers in the order of the addresses. Wait for one that was down only if all are."""
+        if len(self._pollers) == 1:
+            count = await self.in_use.count(may_share=may_share)
+            return {self.in_use: count} if count else {}
         polls = {poller: poller.poll(may_share=may_share) for poller in self._pollers}
         were_up = [poll for poller, poll in polls.items() if not poller.problem]
         if not any([await poll for poll in were_up]):

@@ -48,8 +48,7 @@ class Poller:
     def poll(self, *, may_share: bool = False) -> asyncio.Task[Count | None]:
         """Start a poll, unless one is running. Its result is None if it fails."""
         if self._task is None or self._task.done():
-            self._may_share = may_share
-            self._task = asyncio.create_task(self._poll())
+            self._task = asyncio.create_task(self.count(may_share=may_share))
         return self._task
 
     async def close(self) -> None:
@@ -62,8 +61,9 @@ class Poller:
         if client:
             await client.close()
 
-    async def _poll(self) -> Count | None:
-        count = None
+    async def count(self, *, may_share: bool = False) -> Count | None:
+        """Do the same as `poll` without the cost of a task, for a caller that waits for the result."""
+        count, self._may_share = None, may_share
         try:
             count, self.problem = await self._count(), None
         except RefusedError as error:

@@ -109,9 +109,11 @@ class ContentsReader:
 
     def _add_files(self, files: dict[str, File]) -> None:
         visited: set[tuple[int, int]] = set()
-        renewed = {*self._sources.renewed, *_linked(self._sources)}
+        renewed = None
         for source in self._sources.places:
             for path, status in self._walk(source, visited):
+                if renewed is None:  # only now, because many targets have no files
+                    renewed = {*self._sources.renewed, *_linked(self._sources)}
                 if path not in files and path not in renewed:
                     files[path] = self._read_file(path, status, source)
                 if len(files) > FILES_MAX:

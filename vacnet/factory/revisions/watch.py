@@ -92,7 +92,10 @@ class Revisions(msgspec.Struct):
 
     def definition(self, target: str) -> Target:
         """Return a target with its revision."""
-        return replace(self._definitions[target], revision=self.targets[target].saved.revision)
+        plain, revision = self._definitions[target], self.targets[target].saved.revision
+        if plain.revision != revision:  # the same object each time, which makes comparing them cheap
+            self._definitions[target] = replace(plain, revision=revision)
+        return self._definitions[target]
 
     def definitions(self) -> tuple[Target, ...]:
         return tuple(map(self.definition, self._definitions))
