@@ -9,7 +9,8 @@ from tests.simulation import yardstick
 from tests.simulation.test_queues import LONG_BACK_OFF, break_command, jobs
 from tests.simulation.workers import ASKS, Run, at_hour
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, SettingsChanged, WakeOrdered
+from vacnet.agent.events import HoldOrdered, HostChanged, SettingsChanged, WakeOrdered
+from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.readiness import Host
 from vacnet.decide.backoff import WindowState
 from vacnet.simulate.payloads import Workload

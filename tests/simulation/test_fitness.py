@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from tests import wording
 from tests.simulation.test_queues import jobs
 from tests.simulation.workers import ASKS, HOUR, QUICK, Run
-from vacnet.agent.events import EVERY_TARGET, HostChanged, HostFacts, SettingsChanged
+from vacnet.agent.events import HostChanged, SettingsChanged
+from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
 from vacnet.api.rules import Rule
 from vacnet.outcomes import Kind
 from vacnet.view.why import why_of

@@ -5,7 +5,8 @@ import pytest
 from tests.simulation.competing_site import ONE_JOB_EACH, WORKERS, backlog, jobs, with_share
 from tests.simulation.deployed_site import BROKEN, BUSY, MISSING, NEW, NO_JOBS, OLD, PULLED, STAYS, Site
 from tests.simulation.workers import ASKS
-from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, Stopping
+from vacnet.agent.events import HoldOrdered, HostChanged, Stopping
+from vacnet.agent.host_facts import HostFacts
 
 pytestmark = pytest.mark.medium
 

@@ -6,7 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.simulation.workers import ASKS, HOUR, Run, at_hour
-from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, QueueAnswered, SettingsChanged
+from vacnet.agent.events import HoldOrdered, HostChanged, QueueAnswered, SettingsChanged
+from vacnet.agent.host_facts import HostFacts
 from vacnet.outcomes import Kind
 from vacnet.simulate.node import Node
 from vacnet.view.long_running import IgnoredRequests, queues_that_stand_still

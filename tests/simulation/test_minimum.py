@@ -4,7 +4,8 @@ import pytest
 
 from tests.simulation.competing_site import NO_JOBS, ONE_JOB_EACH, WORKERS, CompetingSite, backlog, jobs
 from tests.simulation.deployed_site import BROKEN, BUSY, NEW, OLD, STAYS, Site
-from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, Stopping
+from vacnet.agent.events import HoldOrdered, HostChanged, Stopping
+from vacnet.agent.host_facts import HostFacts
 from vacnet.decide.host_order import Fitness
 
 pytestmark = pytest.mark.medium

@@ -6,7 +6,8 @@ import pytest
 
 from tests.simulation.test_spares import now_running
 from tests.simulation.workers import HOUR, Run, at_hour
-from vacnet.agent.events import HostChanged, HostFacts
+from vacnet.agent.events import HostChanged
+from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.overflow import HeldBack
 from vacnet.api.rules import Rule
 from vacnet.view.reasons import explain_target

@@ -8,7 +8,8 @@ from tests.simulation.test_overflow import WORKERS, burst, cloud, site
 from tests.simulation.test_waiting_jobs import warnings_of
 from tests.simulation.workers import Run, at_hour
 from tests.support.answer_builders import drawn
-from vacnet.agent.events import HostChanged, HostFacts
+from vacnet.agent.events import HostChanged
+from vacnet.agent.host_facts import HostFacts
 from vacnet.api.space import ProcessorCounts
 from vacnet.api.timeline import Sample, point_of, timeline_of
 from vacnet.config.model import Model

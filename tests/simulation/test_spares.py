@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from tests.simulation.test_queues import jobs
 from tests.simulation.workers import ASKS, HOUR, Run, at_hour
-from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, SettingsChanged
+from vacnet.agent.events import HoldOrdered, HostChanged, SettingsChanged
+from vacnet.agent.host_facts import HostFacts
 from vacnet.api.rules import Rule
 from vacnet.outcomes import Kind
 from vacnet.simulate.payloads import Workload

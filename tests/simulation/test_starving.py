@@ -7,7 +7,8 @@ import pytest
 from tests import wording
 from tests.simulation.competing_site import NO_JOBS, PILOTS, WORKERS, CompetingSite, backlog, jobs, memory
 from tests.simulation.test_minimum import NO_QUEUE, minimum
-from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts
+from vacnet.agent.events import HoldOrdered, HostChanged
+from vacnet.agent.host_facts import HostFacts
 from vacnet.api.conditions import TargetProblem
 from vacnet.gossip.rows import RowCondition
 from vacnet.view.starving import MissingWorkers

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from vacnet.agent import events
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.events import AgentSettings, Effect, Notify, Restored
+from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.inbox import URGENT_DELAY_SECONDS, GossipInbox
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.own_machine import OwnMachine
@@ -31,6 +32,7 @@ from vacnet.agent.queues.asking import GAP_SECONDS_COLD, GAP_SECONDS_MIN
 from vacnet.agent.readiness import Host
 from vacnet.agent.restore import replay, restore
 from vacnet.agent.scheduler import Scheduler
+from vacnet.agent.workers.news import WorkerChecked, WorkersReported
 from vacnet.api.rules import Decision
 from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.core import Datagram, GossipConfig
@@ -105,7 +107,7 @@ class Agent:
             self._queues_changed([event], now)
         elif isinstance(event, events.QueueNews):
             self._queues_changed(event.events, now)
-        else:
+        elif not isinstance(event, WorkerChecked | WorkersReported):
             self._control(event, now)
         self._follow_up(now)
 
@@ -207,7 +209,7 @@ class Agent:
             case _:
                 assert_never(event)
 
-    def _host_changed(self, facts: events.HostFacts, now: float) -> None:
+    def _host_changed(self, facts: HostFacts, now: float) -> None:
         """Decide again, unless new measurements can change nothing. Those come every few seconds."""
         is_routine = self.host.set_facts(facts)
         targets = self.scheduler.targets.values()

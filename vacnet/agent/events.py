@@ -12,15 +12,17 @@ from types import MappingProxyType
 
 import msgspec
 
-from vacnet.api.rules import Decision, Rule
-from vacnet.config.model import Model, Target
+from vacnet.agent.host_facts import HostFacts
+from vacnet.agent.workers.news import QueueCounters, WorkerChecked, WorkersReported
+from vacnet.api.rules import Decision
+from vacnet.config.model import Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.decide.placement import Allocation
 from vacnet.decide.rollout import RolloutStart
 from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Address
-from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult, RowCondition, SharedSettings
+from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult
 from vacnet.gossip.security import KeyEntry
 from vacnet.outcomes import Outcome
 
@@ -306,58 +308,6 @@ class RoomFreed(msgspec.Struct, frozen=True):
     uuid: str
 
 
-EVERY_TARGET = ""
-"""In `HostFacts.blocked`, stands for all targets, also those that are added later."""
-
-
-class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """Measurements of the host, and its admin's orders."""
-
-    load: float = 0.0
-    load_excess: float = 0.0
-    """The part of `load` that is our machines' threads beyond their processors. The veto ignores it."""
-    processors: int = 0
-    """All of the host's processors, which may be more than the factory uses; 0 if unknown."""
-    memory_free_bytes: int = 1 << 62
-    disk_free_bytes: int = 1 << 62
-    disk_unusable: str = ""
-    """Why nothing can be written although there is room."""
-    draining: str = ""
-    """Why the admin drains the factory; empty: not draining."""
-    deadline_at: float | None = None
-    engines_away: Mapping[Model, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
-    """Machine models that are unavailable, and why."""
-    repositories: Mapping[str, str] | None = None
-    """CernVM-FS repositories that were checked, and why one is unreadable; None if none are checked."""
-    holds: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
-    """Targets that the admin holds on this host and why."""
-    blocked: Mapping[Rule, Mapping[str, str]] = msgspec.field(default_factory=lambda: MappingProxyType({}))
-    """For constraints that only the daemon can check: the targets that each blocks, and why."""
-    processors_max: Mapping[str, int] = msgspec.field(default_factory=lambda: MappingProxyType({}))
-    """Targets whose machines cannot get all of their `max_processors` here, and how many they can get."""
-    crashes: str = ""
-    """Why the host waits before it takes new work: it crashes again and again."""
-    trouble: str = ""
-    """What is wrong with the host or its machines."""
-    settings_bad: str = ""
-    """Why nothing may start: the settings in force are a last good copy read at start."""
-    conditions: tuple[RowCondition, ...] = ()
-    """What other hosts should show about this one."""
-    shared: SharedSettings | None = None
-    """The push, files and images that other hosts compare with theirs."""
-
-    def why_blocked(self, rule: Rule, target: str) -> str:
-        """Return why a constraint in `blocked` stops a target; empty if it does not."""
-        reasons = self.blocked.get(rule)
-        return reasons.get(target) or reasons.get(EVERY_TARGET, "") if reasons else ""
-
-    def declines(self, target: str) -> bool:
-        """Return whether a `health_command` says that a target is not for this host, or may be about to."""
-        return bool(
-            self.why_blocked(Rule.HEALTH_NOT_HERE, target) or self.why_blocked(Rule.HEALTH_UNCHECKED, target)
-        )
-
-
 class HostChanged(msgspec.Struct, frozen=True):
     """The host's facts, sent every few seconds and at once when they change."""
 
@@ -432,6 +382,10 @@ class QueueAnswered(msgspec.Struct, frozen=True):
     """Jobs that workers hold; None if the queue does not say. Some that run may be hidden."""
     has_moved: bool = False
     """Whether a job is known to have been taken or finished since this factory last asked."""
+    oldest_seconds: float | None = None
+    """For how long the oldest waiting job has waited, at least; None if that is unknown, or none waits."""
+    counters: QueueCounters | None = None
+    """Only of queues whose workers have no counters of their own."""
 
 
 class QueueChanged(msgspec.Struct, frozen=True):
@@ -496,5 +450,7 @@ Event = (
     | TargetEvent
     | QueueEvent
     | QueueNews
+    | WorkerChecked
+    | WorkersReported
     | ControlEvent
 )

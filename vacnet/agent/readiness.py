@@ -12,7 +12,8 @@ import math
 
 import msgspec
 
-from vacnet.agent.events import EVERY_TARGET, AgentSettings, HostFacts
+from vacnet.agent.events import AgentSettings
+from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
 from vacnet.agent.members import RULE_VERSION
 from vacnet.api.rules import Rule
 from vacnet.gossip.constants import CONFLICT_SECONDS

@@ -17,7 +17,7 @@ from types import MappingProxyType
 import psutil
 from msgspec.structs import replace
 
-from vacnet.agent.events import EVERY_TARGET, HostFacts
+from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
 from vacnet.agent.readiness import MARGIN
 from vacnet.api.rules import Rule
 from vacnet.config.model import Model

@@ -23,7 +23,6 @@ from vacnet.agent.events import (
     Event,
     GatherAnswer,
     HostChanged,
-    HostFacts,
     KeysChanged,
     MachineEnded,
     MachineProved,
@@ -46,6 +45,7 @@ from vacnet.agent.events import (
     StartMachine,
     StopMachine,
 )
+from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.timer import Timer
 from vacnet.config.model import Proof, Target
 from vacnet.decide.host_failures import Suspicion

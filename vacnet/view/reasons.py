@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, Blocked, StartCheck
-from vacnet.agent.events import EVERY_TARGET
+from vacnet.agent.host_facts import EVERY_TARGET
 from vacnet.agent.readiness import MARGIN, Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Decision, Reason, Rule

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from vacnet.agent.events import EVERY_TARGET
+from vacnet.agent.host_facts import EVERY_TARGET
 from vacnet.api.rules import Rule
 from vacnet.config.model import Model
 

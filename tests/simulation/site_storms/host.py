@@ -13,6 +13,7 @@ from tests.simulation.site_storms.faults import Kind
 from tests.simulation.world import FaultyNode
 from vacnet.agent import events, members, readiness
 from vacnet.agent.agent import Agent
+from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.members import RULE_VERSION
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.decide.placement import Allocation
@@ -34,7 +35,7 @@ class StormNode(FaultyNode, kw_only=True):
     """One host."""
 
     storm: Any
-    facts: events.HostFacts = events.HostFacts()
+    facts: HostFacts = HostFacts()
     rule_version: int = RULE_VERSION
     retry_seconds: dict[str, float] = msgspec.field(default_factory=dict)
     in_epilog: dict[str, events.RestoredMachine] = msgspec.field(default_factory=dict)

@@ -17,6 +17,7 @@ from tests.simulation.site_storms.workers import StormWorkload
 from tests.simulation.world import BASE_SECONDS_MAX, KEYS
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
+from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.members import RULE_VERSION
 from vacnet.simulate.agents import address_of
 from vacnet.simulate.clock import Clock
@@ -197,7 +198,7 @@ class Storm:
         fields = {}
         for fault in self._faults(node.name):
             fields |= facts_of(fault, fault.until + node.base)
-        return events.HostFacts(**fields)
+        return HostFacts(**fields)
 
     def _connect(self):
         sides = self.network.sides

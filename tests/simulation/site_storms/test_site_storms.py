@@ -12,7 +12,8 @@ import vacnet
 from tests.simulation.site_storms.faults import Kind, facts_of
 from tests.simulation.site_storms.plan import draw
 from tests.simulation.site_storms.run import COMMAND, failure_of
-from vacnet.agent.events import AgentSettings, HostFacts
+from vacnet.agent.events import AgentSettings
+from vacnet.agent.host_facts import HostFacts
 from vacnet.config.model import Target
 from vacnet.config.values import declared_in
 

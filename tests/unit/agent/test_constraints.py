@@ -8,10 +8,8 @@ from msgspec.structs import replace
 from tests import wording
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
-    EVERY_TARGET,
     AgentSettings,
     HostChanged,
-    HostFacts,
     KeysChanged,
     MachineAdopted,
     MachineProved,
@@ -23,6 +21,7 @@ from vacnet.agent.events import (
     Ticket,
     Woke,
 )
+from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
 from vacnet.api.rules import Rule
 from vacnet.config.model import Model, Target
 from vacnet.decide.placement import Resources, fits

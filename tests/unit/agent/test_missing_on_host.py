@@ -6,15 +6,8 @@ import pytest
 
 from tests import wording
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import (
-    AgentSettings,
-    HostChanged,
-    HostFacts,
-    KeysChanged,
-    QueueAnswered,
-    Restored,
-    Woke,
-)
+from vacnet.agent.events import AgentSettings, HostChanged, KeysChanged, QueueAnswered, Restored, Woke
+from vacnet.agent.host_facts import HostFacts
 from vacnet.api.rules import Rule
 from vacnet.config.model import Model, Target
 from vacnet.factory.health.conditions import conditions

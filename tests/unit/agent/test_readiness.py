@@ -11,7 +11,6 @@ from vacnet.agent.events import (
     AgentSettings,
     DatagramReceived,
     HostChanged,
-    HostFacts,
     KeysChanged,
     PeersChanged,
     PersistMembers,
@@ -21,6 +20,7 @@ from vacnet.agent.events import (
     Stopping,
     Woke,
 )
+from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.readiness import SETTLE_SECONDS, Host
 from vacnet.gossip import constants
 from vacnet.gossip.membership import MetMember, PeerContact

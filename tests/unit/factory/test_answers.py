@@ -8,7 +8,8 @@ import msgspec
 
 from tests import wording
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import AgentSettings, HostChanged, HostFacts, KeysChanged, Restored, Ticket
+from vacnet.agent.events import AgentSettings, HostChanged, KeysChanged, Restored, Ticket
+from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.space import FactoryState
 from vacnet.config.model import Model, Target

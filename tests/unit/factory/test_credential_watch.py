@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from tests import wording
 from tools.waiting import eventually
-from vacnet.agent.events import HostFacts
+from vacnet.agent.host_facts import HostFacts
 from vacnet.config.model import Target
 from vacnet.factory import credentials
 from vacnet.factory.credentials import UNCHECKED, CredentialWatch

@@ -10,6 +10,7 @@ from tools.waiting import eventually
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import DatagramReceived, Notify, PersistEpoch, Send, Stopping, Woke
+from vacnet.agent.host_facts import HostFacts
 from vacnet.config.model import Target
 from vacnet.factory.event_loop import EventLoop, ObservedAgent
 from vacnet.factory.host import boot_seconds
@@ -157,7 +158,7 @@ def test_a_decision_keeps_its_own_reasons_when_the_agent_moves_on():
         settings, events.Restored(epoch=1, instance=bytes(8)), events.KeysChanged(()), Random(1), 0.0
     )
     observed = ObservedAgent(agent, lambda _seconds: None)
-    observed.handle(events.HostChanged(events.HostFacts(draining="new disks")), 0.0)
+    observed.handle(events.HostChanged(HostFacts(draining="new disks")), 0.0)
     first, second = (one.decision.reasons for one in observed.effects() if isinstance(one, events.Decided))
     assert [reason.rule for reason in first] == ["chosen"]
     assert [(reason.rule, reason.words) for reason in second] == [

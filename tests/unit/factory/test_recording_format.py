@@ -23,13 +23,13 @@ from vacnet.agent.events import (
     DatagramReceived,
     Event,
     HostChanged,
-    HostFacts,
     KeysChanged,
     PeersChanged,
     Restored,
     SettingsChanged,
     Woke,
 )
+from vacnet.agent.host_facts import HostFacts
 from vacnet.config.model import Model, Target
 from vacnet.factory.past import recording_format as recording
 from vacnet.factory.past.recording_format import (

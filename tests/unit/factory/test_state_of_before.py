@@ -12,7 +12,8 @@ from tests.unit.machines.harness import Harness, ToyClock
 from tests.unit.machines.toy_engine import ToyEngine, ToyObject
 from tests.unit.record.record_samples import accounting_rows
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import AgentSettings, HostChanged, HostFacts, KeysChanged, Restored
+from vacnet.agent.events import AgentSettings, HostChanged, KeysChanged, Restored
+from vacnet.agent.host_facts import HostFacts
 from vacnet.config.model import Target
 from vacnet.factory.holds_and_drains import DRAIN_KEY, HOLDS_KEY, decode_drains, decode_holds
 from vacnet.factory.past.snapshots import Snapshots

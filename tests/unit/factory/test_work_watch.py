@@ -13,7 +13,6 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
     HostChanged,
-    HostFacts,
     KeysChanged,
     MachineEnded,
     MachineProved,
@@ -22,6 +21,7 @@ from vacnet.agent.events import (
     StartMachine,
     Woke,
 )
+from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.readiness import PeerContact
 from vacnet.api.conditions import RECOVERY_SECONDS
 from vacnet.config.model import Proof, Target

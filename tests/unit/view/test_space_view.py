@@ -11,7 +11,6 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
     HostChanged,
-    HostFacts,
     KeysChanged,
     MachineStarted,
     Notify,
@@ -20,6 +19,7 @@ from vacnet.agent.events import (
     Ticket,
     Woke,
 )
+from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.local_target import new_local_target
 from vacnet.agent.members import members_of
 from vacnet.agent.own_machine import OwnMachine

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from vacnet.agent.events import EVERY_TARGET
+from vacnet.agent.host_facts import EVERY_TARGET
 from vacnet.api.conditions import NOT_HERE_EXIT, TargetProblem, Topic
 from vacnet.api.rules import Rule
 from vacnet.config.model import Target

@@ -1,0 +1,1 @@
+"""What this host's workers do, as far as their broker or a health check tells it."""

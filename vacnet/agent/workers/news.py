@@ -1,0 +1,48 @@
+"""The events that tell the agent what workers do. Each factory hears only of its own machines."""
+
+from __future__ import annotations
+
+import msgspec
+
+REPORT_SECONDS = 2.0
+"""How often the reports of workers are read."""
+
+
+class WorkerReport(msgspec.Struct, frozen=True, kw_only=True):
+    """What the programs in one machine have told their broker. The counters begin at the machine's start."""
+
+    uuid: str
+    running: int
+    """The jobs that it runs now."""
+    done: int | None = None
+    """The attempts that have ended, failed ones too; None if it does not count them."""
+    failed: int | None = None
+    is_silent: bool = False
+    """Whether its regular reports have ceased. The numbers are then its last ones."""
+    is_paused: bool = False
+    """Whether it was told to take no jobs, as by `rq suspend`."""
+
+
+class WorkersReported(msgspec.Struct, frozen=True):
+    """What a target's workers on this host do. It comes every `REPORT_SECONDS`."""
+
+    target: str
+    reports: tuple[WorkerReport, ...] | None
+    """Of the machines that have ever reported; None if the broker cannot be read."""
+    held_seconds: float = 0.0
+    """For how long the oldest due message of the target has been held by any worker, and unacknowledged."""
+
+
+class WorkerChecked(msgspec.Struct, frozen=True):
+    """The verdict of `worker_health_command`, when there is a first one and whenever it changes."""
+
+    uuid: str
+    is_healthy: bool
+
+
+class QueueCounters(msgspec.Struct, frozen=True):
+    """What a broker has counted for all workers of a target's queues. Only differences matter."""
+
+    done: int
+    """The attempts that have ended, failed ones too."""
+    failed: int | None = None
