@@ -260,6 +260,9 @@ local SHAPES = {
         { "message", "str" },
         { "by_vacnet", "bool" },
         { "outdated", "bool" },
+        { "health", "str" },
+        { "health_by_image", "bool" },
+        { "health_output", "str" },
     },
     Detail = {
         { "name", "str" },

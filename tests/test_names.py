@@ -24,7 +24,7 @@ SOURCES = sorted(
     path for path in (ROOT / "vacnet").rglob("*.py") if "drivers" not in path.relative_to(ROOT).parts
 )
 """Drivers read the states of engines, which are not our names."""
-NAME_FIELDS = {"rule", "here_rule", "state", "flags", "outcome"}
+NAME_FIELDS = {"rule", "here_rule", "state", "flags", "outcome", "health"}
 """Fields that hold a name as text, so that the type checker cannot see a misspelt one."""
 
 

@@ -297,6 +297,9 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "message": ("text", "its shutdown code and text, or why it is being stopped"),
         "by_vacnet": ("", "the factory wrote the message, not the machine"),
         "outdated": ("", "its target has changed what it runs since it was started"),
+        "health": ("word", "`starting`, `healthy` or `unhealthy`; empty without a check, or if unknown"),
+        "health_by_image": ("", "the check is the image's own"),
+        "health_output": ("text", "how the last check failed; empty if it passed"),
     },
     "Detail": {"name": ("key", "words joined by dots"), "value": ("text", "only shown to people")},
     "Answer": {

@@ -41,6 +41,14 @@ class Unscheduled(enum.StrEnum):
     NO_SHARE = "no share"
 
 
+class WorkerHealth(enum.StrEnum):
+    """What a machine's health check says. The names are Docker's."""
+
+    STARTING = "starting"
+    HEALTHY = "healthy"
+    UNHEALTHY = "unhealthy"
+
+
 class OutcomeState(msgspec.Struct, frozen=True, kw_only=True):
     """How one of a target's recent machines ended, on any host."""
 
@@ -276,6 +284,12 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     """Whether its target has changed what it runs since the machine started. False once it has ended."""
     stays: bool = False
     """Whether its target now has long-running workers, which exit on a signal. Always false with `--peer`."""
+    health: str = ""
+    """`starting`, `healthy` or `unhealthy`. Empty if it has no health check, or the result is unknown."""
+    health_by_image: bool = False
+    """Whether the check is the image's `HEALTHCHECK`, which does not cause the machine to be replaced."""
+    health_output: str = ""
+    """How the last check failed, with the end of its output, as one line. Empty if that check passed."""
 
     def is_called(self, text: str) -> bool:
         """Return whether a text is its id, its uuid, or its name with or without the domain."""

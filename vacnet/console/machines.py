@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from vacnet import quantities
 from vacnet.api.answers import Machines, SpaceMachines
 from vacnet.api.history import EventState
-from vacnet.api.space import MachineState
+from vacnet.api.space import MachineState, WorkerHealth
 from vacnet.console import model
 from vacnet.console.host_names import as_ranges, common_domain, natural_key, short_name
 from vacnet.console.model import EMPTY, Cell, Column, Row, Span, Table, Tone, View, cell
@@ -182,9 +182,19 @@ def shown_message(machine: MachineState) -> str:
     return machine.message.partition(" ")[2] if machine.stays and has_code else machine.message
 
 
+def describe_health(machine: MachineState) -> str:
+    """Return what a machine's health check says, and how it last failed; empty if nothing is known."""
+    source = " by the image's HEALTHCHECK" if machine.health_by_image else ""
+    output = f": {machine.health_output}" if machine.health_output else ""
+    return f"{machine.health}{source}{output}" if machine.health else ""
+
+
 def _message(machine: MachineState, now: float) -> Cell:
     message = f'"{model.clean(shown_message(machine))}"'
     if machine.ended is None:
+        if machine.health == WorkerHealth.UNHEALTHY and not machine.message:
+            tone = Tone.FAINT if machine.health_by_image else Tone.WARN
+            return cell(model.clean(describe_health(machine)), tone)
         if machine.leave_reason and not machine.message:
             return cell(f"asked to leave: {model.clean(machine.leave_reason)}")
         return cell(message) if machine.message else EMPTY

@@ -398,6 +398,9 @@ class WireMachine(Struct, array_like=True, frozen=True):
     by_vacnet: bool
     """The factory wrote the message, not the machine."""
     outdated: bool = False
+    health: Word = ""
+    health_by_image: bool = False
+    health_output: Annotated[str, Meta(max_length=constants.DETAIL_BYTES_MAX)] = ""
 
 
 class WireDetail(Struct, array_like=True, frozen=True):

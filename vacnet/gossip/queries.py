@@ -45,8 +45,8 @@ from vacnet.gossip.security import Reject, Rejected
 
 ANSWER_HEAD_BYTES = 24
 """Echo 9, topic 2, more 1, headers of three arrays 7, and some spare bytes."""
-TEXTS = ("id", "name", "target", "kind", "state", "outcome", "message")
-UNCHANGED = (*TEXTS, "processors", "proven", "ticket", "by_vacnet", "outdated")
+TEXTS = ("id", "name", "target", "kind", "state", "outcome", "message", "health", "health_output")
+UNCHANGED = (*TEXTS, "processors", "proven", "ticket", "by_vacnet", "outdated", "health_by_image")
 """Fields of a `MachineItem` that are the same on the wire."""
 ROWS_HEAD_BYTES = constants.BODY_BYTES_MAX - replication.PAGE_BYTES
 
@@ -153,6 +153,9 @@ def machine_to_wire(item: MachineItem, now: float) -> WireMachine:
         message=printable(item.message, constants.LINE_BYTES_MAX),
         by_vacnet=item.by_vacnet,
         outdated=item.outdated,
+        health=truncate(item.health, constants.WORD_BYTES_MAX),
+        health_by_image=item.health_by_image,
+        health_output=printable(item.health_output, constants.DETAIL_BYTES_MAX),
     )
 
 

@@ -417,6 +417,9 @@ class MachineItem(msgspec.Struct, frozen=True, kw_only=True):
     message: str = ""
     by_vacnet: bool = False
     outdated: bool = False
+    health: str = ""
+    health_by_image: bool = False
+    health_output: str = ""
 
 
 class Detail(msgspec.Struct, frozen=True):

@@ -261,6 +261,9 @@ def _machine(number=1, message="200 done"):
         ticket=3,
         outcome="ok",
         message=message,
+        health="unhealthy",
+        health_by_image=True,
+        health_output="exit code 1: refused",
     )
 
 
@@ -301,6 +304,8 @@ def test_the_longest_item_fits_into_a_full_query():
         created_at=0.0,
         outcome="o" * 16,
         message="m" * 500,
+        health="h" * 16,
+        health_output="o" * 500,
     )
     answer = decode(Type.ANSWER, queries.encode_answer(question, QueryResult(machines=(longest,)), 1e9))
     assert isinstance(answer, Answer)

@@ -148,12 +148,12 @@ FACTORIES = PaneKind(
 
 def _summarize_machine(machine: MachineState) -> str:
     parts = (f"{machine.name} on {machine.factory}", f"id {machine.id}", machines.shown_message(machine))
-    return "; ".join(filter(None, parts))
+    return "; ".join(filter(None, (*parts, machines.describe_health(machine))))
 
 
 def _machine_text(machine: MachineState) -> str:
     what = f"{machine.name} {machine.target} {machine.state} {machine.kind}" + " outdated" * machine.outdated
-    return f"{what} {machine.id} {machine.message} {machine.factory}"
+    return f"{what} {machine.id} {machine.message} {machine.factory} {machine.health}"
 
 
 def _machine_row(machine: MachineState, context: RowContext) -> Row:

@@ -87,6 +87,7 @@ _ADVICE = {
 _SAME_FIELDS = (
     *("id", "name", "uuid", "target", "kind", "state", "processors", "memory_bytes", "cpu_seconds"),
     *("proven", "ticket", "outcome", "message", "by_vacnet", "outdated"),
+    *("health", "health_by_image", "health_output"),
 )
 """Fields that are the same in `MachineState`, which is shown, and in `MachineItem`, which is sent."""
 
