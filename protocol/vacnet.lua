@@ -106,6 +106,23 @@ local SHAPES = {
     Workers = {
         { "count", "int" },
         { "processors", "int" },
+        { "reporting", "int" },
+        { "jobs_running", "int" },
+        { "occupied", "int" },
+        { "slots_occupied", "int" },
+        { "faulty", "int" },
+    },
+    Jobs = {
+        { "done_per_minute", "int" },
+        { "failed_per_minute", "int" },
+        { "failed_per_hour", "int" },
+        { "is_whole_queue", "bool" },
+        { "oldest_seconds", "int" },
+    },
+    Replaced = {
+        { "streak", "int" },
+        { "successor_works", "bool" },
+        { "successor_is_faulty", "bool" },
     },
     TargetRow = {
         { "target", "str" },
@@ -159,6 +176,9 @@ local SHAPES = {
         { "running", "int" },
         { "rollout", "shape", "Rollout" },
         { "workers", "shape", "Workers" },
+        { "jobs", "shape", "Jobs" },
+        { "replaced", "shape", "Replaced" },
+        { "replaced_age", "int" },
     },
     Announce = {
         { "start", "int" },

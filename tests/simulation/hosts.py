@@ -19,13 +19,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from vacnet.agent import readiness
-from vacnet.agent.capacity import Capacity, ScheduledTarget
-from vacnet.agent.claims import OwnClaim, OwnReservation
+from vacnet.agent.capacity import Capacity, new_scheduled_target
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import AgentSettings, Ticket
 from vacnet.agent.local_target import LocalTarget, new_local_target
 from vacnet.agent.own_machine import EndKind, OwnMachine
-from vacnet.agent.space_target import new_space_target
 from vacnet.config.model import Target
 from vacnet.decide.host_failures import fails_on_most_hosts
 from vacnet.decide.target_status import TargetReport
@@ -126,12 +124,7 @@ class Hosts:
 
     def _check(self, local):
         """Return a host where nothing but its machines is against the target."""
-        target = ScheduledTarget(
-            local=local,
-            space=new_space_target(local, "", 0.0),
-            claim=OwnClaim(""),
-            reservation=OwnReservation(""),
-        )
+        target = new_scheduled_target(local, "", 0.0)
         settings = AgentSettings(space="", factory="", processors=self.places)
         return StartCheck(target, Capacity(readiness.Host(settings, 0.0), {self.target.name: target}), 0.0)
 

@@ -22,10 +22,10 @@ from tests.vectors.values import SHAPES, messages
 from tools.pages.wire import messages as shape_names
 from vacnet.gossip import codec
 from vacnet.gossip.anti_entropy import pack_hashes
-from vacnet.gossip.messages import WireWindow
 from vacnet.gossip.rows import FactoryRow, hold_hash, merge_windows, window_hash
 from vacnet.gossip.security import derive_key, factory_id, key_id, make_key
 from vacnet.gossip.table import Table
+from vacnet.gossip.wire_rows import WireWindow
 
 FOLDER: Final = Path(__file__).parents[2] / "protocol" / "vectors"
 

@@ -19,9 +19,10 @@ from vacnet.agent.events import AgentSettings, DatagramReceived, Effect, KeysCha
 from vacnet.config.model import Target
 from vacnet.factory.event_loop import EventLoop, Handler
 from vacnet.gossip import codec
-from vacnet.gossip.messages import Address, Announce, Hello, Type, Welcome, WireTarget, decode, encode
+from vacnet.gossip.messages import Address, Announce, Hello, Type, Welcome, decode, encode
 from vacnet.gossip.rows import TargetRow, initial_window
 from vacnet.gossip.security import Header, Key, Rejected, factory_id, make_key
+from vacnet.gossip.wire_rows import WireTarget
 
 SPACE = "bench"
 SECRET = bytes(range(32))

@@ -119,10 +119,33 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "running": ("jobs", "that workers which stay held at that answer; left out if they are not counted"),
         "rollout": ("", "the replacing of outdated machines on this factory; left out if all of it is 0"),
         "workers": ("", "this factory's long-running workers; left out if there are none"),
+        "jobs": ("", "how the jobs are getting on; left out if nothing of that is known"),
+        "replaced": ("", "left out unless any factory has replaced a faulty worker in the last two hours"),
+        "replaced_age": ("deciseconds", "time since then, if it was this factory"),
+    },
+    "Jobs": {
+        "done_per_minute": ("jobs", "attempts that have ended in the last minute; nil if unknown"),
+        "failed_per_minute": ("jobs", "those of them that have failed; nil if unknown"),
+        "failed_per_hour": ("jobs", "attempts that have failed in the last hour; nil if unknown"),
+        "is_whole_queue": ("", "the broker has counted them for all workers, not just this factory's"),
+        "oldest_seconds": (
+            "seconds",
+            "how long the oldest job had waited at this row's answer; nil if unknown",
+        ),
+    },
+    "Replaced": {
+        "streak": ("machines", "faulty workers replaced in a row, if this factory has replaced the last"),
+        "successor_works": ("", "a worker created here since then has begun a job or passed a health check"),
+        "successor_is_faulty": ("", "a worker created here since then is stuck or unhealthy"),
     },
     "Workers": {
         "count": ("machines", "long-running workers that were not asked to leave"),
         "processors": ("processors", "of those workers"),
+        "reporting": ("machines", "those of them whose running jobs are known"),
+        "jobs_running": ("jobs", "that those run"),
+        "occupied": ("machines", "those that were not seen idle in the last 15 seconds"),
+        "slots_occupied": ("jobs", "that those can run at once"),
+        "faulty": ("machines", "those that are stuck or unhealthy, and that this factory could replace"),
     },
     "Rollout": {
         "restarts": ("", "how often a restart of the target was ordered: the highest number in any row"),

@@ -107,7 +107,9 @@ class Agent:
             self._queues_changed([event], now)
         elif isinstance(event, events.QueueNews):
             self._queues_changed(event.events, now)
-        elif not isinstance(event, WorkerChecked | WorkersReported):
+        elif isinstance(event, WorkersReported | WorkerChecked):
+            self._workers_changed(event, now)
+        else:
             self._control(event, now)
         self._follow_up(now)
 
@@ -252,17 +254,31 @@ class Agent:
     def _take_answer(self, target: ScheduledTarget, answer: events.QueueAnswered, now: float) -> None:
         space, queue = target.space, target.local.queue
         before = queue.state
+        target.watch.read_answer(answer, target.definition.work_seconds, now)
         space.source.record_answer(answer, now)
         if answer.waiting == 0 and space.is_dormant:
             queue.fall_in_step(target.definition, now)
-        row = self.gossip.table.me.targets.find(target.name)
-        is_repeated = answer.waiting == 0 and queue.state == before and not target.has_bug
+        row, is_repeated = target.row, answer.waiting == 0 and queue.state == before and not target.has_bug
         if row and row.waiting_at is not None and is_repeated and space.is_at_rest(now):
             row = replace(row, waiting_at=queue.answered_at, asking_seconds=queue.asking_seconds)
+            row = target.row = replace(row, jobs=target.watch.jobs(now))
             space.repeat_answer(self.settings.factory, row, now)
             self.gossip.set_target_row(row, now)
         else:
             space.mark_changed()
+
+    def _workers_changed(self, event: WorkersReported | WorkerChecked, now: float) -> None:
+        """Take news of workers. Reports come every few seconds, so a decision follows only if need be."""
+        if isinstance(event, WorkersReported):
+            if target := self.scheduler.targets.get(event.target):
+                if target.watch.read_reports(event, target.space, now):
+                    self.scheduler.wake(now)
+                self._refresh([target], now)
+        elif found := self._find(event.uuid):
+            local, machine = found
+            machine.activity.check(is_healthy=event.is_healthy)
+            local.invalidate_counts()
+            self.scheduler.target_changed(local.target.name, now)
 
     def _receive(self, event: events.DatagramReceived, now: float) -> None:
         """Handle a datagram. Heartbeats and junk cost next to nothing."""
@@ -390,7 +406,7 @@ class Agent:
 
     def _publish_row(self, target: ScheduledTarget, now: float) -> None:
         try:
-            row = row_of(self.scheduler, target, now)
+            row = target.row = row_of(self.scheduler, target, now)
             self.gossip.set_target_row(row, now, at_once=is_urgent(self.scheduler, target, row))
         except Exception as error:  # noqa: BLE001 (other targets carry on)
             self._pause(target.name, error, now)

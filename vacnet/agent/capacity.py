@@ -20,6 +20,7 @@ from vacnet.agent.readiness import Host
 from vacnet.agent.room.awaited import AwaitedRoom
 from vacnet.agent.room.starvation import Starvation
 from vacnet.agent.space_target import SpaceTarget, new_space_target
+from vacnet.agent.workers.watch import WorkerWatch
 from vacnet.api.rules import LACKS_ROOM, Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import gpus, placement
@@ -32,6 +33,7 @@ from vacnet.decide.share_factors import BEHIND_FACTOR
 from vacnet.decide.shares import Contender
 from vacnet.decide.target_status import TargetStatus
 from vacnet.decide.tickets import NO_CAP
+from vacnet.gossip.rows import TargetRow
 
 BUG_PAUSE_SECONDS = 60.0
 BORROW_LIVES = 1.5
@@ -58,6 +60,7 @@ class ScheduledTarget(msgspec.Struct):
     space: SpaceTarget
     claim: OwnClaim
     reservation: OwnReservation
+    watch: WorkerWatch
     awaited: AwaitedRoom = msgspec.field(default_factory=AwaitedRoom)
     starvation: Starvation = msgspec.field(default_factory=Starvation)
     turn: OwnTurn = msgspec.field(default_factory=OwnTurn)
@@ -88,6 +91,8 @@ class ScheduledTarget(msgspec.Struct):
     """Since when nothing but room or a cap has kept it from that."""
     reason: Reason | None = None
     """What the last decision said about it."""
+    row: TargetRow | None = None
+    """The last one that gossip got. Its table lacks changes that wait for a heartbeat."""
     resume_at: float = math.inf
     """When decisions take it up again after a bug."""
 
@@ -104,6 +109,9 @@ class ScheduledTarget(msgspec.Struct):
     def refresh_at(self) -> float:
         """When its queue may have to be asked, or has been silent for too long."""
         return min(self.local.queue.due, math.inf if self.has_bug else self.space.expires_at)
+
+    def next_decision(self, now: float) -> float:
+        return min(self.space.next_decision(now), self.watch.next_change(now))
 
     @property
     def workers_here(self) -> int:
@@ -203,6 +211,11 @@ class ScheduledTarget(msgspec.Struct):
         """Return it with its share, and its use plus `extra`. Room that is kept does not count as used."""
         work = self.status.work - sum(kept.processors * kept.weight for kept in self.status.reservations)
         return Contender(self.name, self.group, self.share, work + extra)
+
+
+def new_scheduled_target(local: LocalTarget, factory: str, now: float) -> ScheduledTarget:
+    space = new_space_target(local, factory, now)
+    return ScheduledTarget(local, space, OwnClaim(factory), OwnReservation(factory), WorkerWatch(now))
 
 
 class Capacity(msgspec.Struct):

@@ -99,7 +99,7 @@ class LocalTarget(msgspec.Struct):
             self.target, self.digest = target, target.digest()
             for machine in self.unfinished():
                 machine.guess_definition(target)
-            self._invalidate_counts()
+            self.invalidate_counts()
 
     def learn(
         self, proof_age_seconds: float, nowork_life_seconds: float, newest_start: float | None, now: float
@@ -120,7 +120,7 @@ class LocalTarget(msgspec.Struct):
                 self.back_off = host_failures.after_work_returned(self.target, self.back_off, now)
         if not has_learned and noworks == len(self.nowork_ends):
             return False
-        self._invalidate_counts()
+        self.invalidate_counts()
         return True
 
     def forget_nowork_life(self, news_at: float) -> bool:
@@ -128,7 +128,7 @@ class LocalTarget(msgspec.Struct):
         before = self.times.own_nowork_life.seconds
         self.times.own_nowork_life.note(0.0, news_at)
         if is_forgotten := before != self.times.own_nowork_life.seconds:
-            self._invalidate_counts()
+            self.invalidate_counts()
         return is_forgotten
 
     def adopt(self, window: BackoffWindow) -> None:
@@ -144,7 +144,7 @@ class LocalTarget(msgspec.Struct):
             self.jobs.set_aside.begin(0, merged.opened_at)
             if merged.is_woken:
                 self.end_pauses(merged.opened_at)
-            self._invalidate_counts()
+            self.invalidate_counts()
         self.window = merged
 
     def end_pauses(self, now: float) -> None:
@@ -171,7 +171,7 @@ class LocalTarget(msgspec.Struct):
 
     # --- what happens to machines -----------------------------------------------------------------------
 
-    def _invalidate_counts(self) -> None:
+    def invalidate_counts(self) -> None:
         self._counts = None
 
     def unfinished(self) -> list[OwnMachine]:
@@ -182,7 +182,7 @@ class LocalTarget(msgspec.Struct):
         """Add a machine that is about to be created, or one from before a restart."""
         self.machines[machine.uuid] = machine
         self.jobs.served += machine.jobs
-        self._invalidate_counts()
+        self.invalidate_counts()
         if machine.started_at is not None:
             self.starts += 1
 
@@ -190,7 +190,7 @@ class LocalTarget(msgspec.Struct):
         """Remove a machine that could not be created, and start no other until the retry."""
         if machine := self.machines.pop(uuid, None):
             self.jobs.take_back(machine)
-        self._invalidate_counts()
+        self.invalidate_counts()
         self.not_made, self.not_made_until = reason, now + retry_seconds
         self.not_made_seconds = retry_seconds
         self.self_check.doubt(self.not_made_until)
@@ -199,28 +199,28 @@ class LocalTarget(msgspec.Struct):
         """Free the room of a machine whose end could not be recorded."""
         if uuid in self.machines and self.machines[uuid].unfinished:
             del self.machines[uuid]
-        self._invalidate_counts()
+        self.invalidate_counts()
 
     def begin(self, machine: OwnMachine, now: float) -> None:
         """Record that a machine has started to run."""
         machine.started_at, self.not_made_seconds = now, 0.0
-        self._invalidate_counts()
+        self.invalidate_counts()
         self.starts += 1
 
     def mark_booted(self, machine: OwnMachine) -> None:
         """Record that a silent machine has asked for its user_data."""
         machine.silent = False
-        self._invalidate_counts()
+        self.invalidate_counts()
 
     def set_gpus(self, machine: OwnMachine, gpus: tuple[int, ...]) -> None:
         machine.gpus = gpus
-        self._invalidate_counts()
+        self.invalidate_counts()
 
     def ask_to_leave(self, machine: OwnMachine, leave_by: float) -> None:
         if machine.is_serving:
             self.jobs.take_back(machine)
         machine.is_leaving, machine.leave_by = True, leave_by
-        self._invalidate_counts()
+        self.invalidate_counts()
 
     def count_as_staying(self, overdue_at: float, now: float) -> bool:
         """Cease to count on machines that should have left by a time; return whether there are any."""
@@ -229,20 +229,20 @@ class LocalTarget(msgspec.Struct):
         late = [one for one in self.unfinished() if one.is_leaving and (one.leave_by or 0.0) <= overdue_at]
         for machine in late:
             machine.is_leaving = False
-            self._invalidate_counts()
+            self.invalidate_counts()
         return bool(late)
 
     def give_up(self, machine: OwnMachine) -> None:
         """Cease to expect that a machine takes counted jobs."""
         self.jobs.take_back(machine)
-        self._invalidate_counts()
+        self.invalidate_counts()
 
     def prove(self, machine: OwnMachine, now: float, *, by_age: bool = False) -> None:
         """Record that a machine found work. A second proof of the same machine changes nothing."""
         if machine.proved_at is not None:
             return
         machine.proved_at, machine.proved_by_age = now, by_age
-        self._invalidate_counts()
+        self.invalidate_counts()
         started = machine.started_at if machine.started_at is not None else machine.created_at
         self.proof_at = max(now, self.proof_at or now)
         self.proof_started_at = max(started, self.proof_started_at or started)
@@ -271,7 +271,7 @@ class LocalTarget(msgspec.Struct):
             self._end_after_work(machine, outcome, lived_seconds, now)
         if not (machine.used_ticket and machine.under(self.window.identity)):
             del self.machines[machine.uuid]
-        self._invalidate_counts()
+        self.invalidate_counts()
         return kind
 
     def _end_after_work(
@@ -397,7 +397,7 @@ class LocalTarget(msgspec.Struct):
             if now >= good_at > (self.error_at or -math.inf):
                 self.verdict_at = max(good_at, self.verdict_at or good_at)
             self.prove_by_age(machine, now)
-        self._invalidate_counts()
+        self.invalidate_counts()
         return bool(due)
 
     def prove_by_age(self, machine: OwnMachine, now: float) -> None:

@@ -12,10 +12,12 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.events import Ticket
+from vacnet.agent.workers.activity import Activity
 from vacnet.config.model import Proof, Target
 from vacnet.decide.placement import Allocation
 from vacnet.decide.target_status import WindowIdentity
-from vacnet.gossip.rows import BackoffWindow, TargetRow, Workers
+from vacnet.gossip.rows import BackoffWindow, TargetRow
+from vacnet.gossip.worker_rows import Workers
 from vacnet.outcomes import EMPTIED, Blame, Kind, Outcome
 
 REVOKE_FACTOR = 6
@@ -74,6 +76,9 @@ class OwnMachine(msgspec.Struct):
     """Since when another machine takes its place, because it has waited too long or its target was edited."""
     gpus: tuple[int, ...] = ()
     """Which of the host's GPUs it has."""
+    was_faulty: bool = False
+    """Whether it was stuck or unhealthy when it was asked to leave."""
+    activity: Activity = msgspec.field(default_factory=Activity)
 
     @property
     def allocation(self) -> Allocation:
@@ -232,8 +237,19 @@ def count_machines(
 
 
 def _count_workers(machines: Iterable[OwnMachine]) -> Workers | None:
-    sizes = [machine.processors for machine in machines if machine.jobs and machine.is_serving]
-    return Workers(len(sizes), sum(sizes)) if sizes else None
+    if not (workers := [machine for machine in machines if machine.jobs and machine.is_serving]):
+        return None
+    running = [one.activity.running for one in workers if one.activity.running is not None]
+    occupied = [one.jobs for one in workers if one.activity.is_occupied]
+    return Workers(
+        count=len(workers),
+        processors=sum(one.processors for one in workers),
+        reporting=len(running),
+        jobs_running=sum(running),
+        occupied=len(occupied),
+        slots_occupied=sum(occupied),
+        faulty=sum(one.activity.is_faulty for one in workers),
+    )
 
 
 def _allocations(machines: Iterable[OwnMachine]) -> Iterator[Allocation]:

@@ -18,7 +18,7 @@ def row_of(scheduler: Scheduler, target: ScheduledTarget, now: float) -> TargetR
     claim, reservation = target.claim, target.reservation
     unclaimed = NO_CLAIM if reservation.kept_at is None else RESERVATION
     return replace(
-        target.local.row(now),
+        target.watch.add_to(target.local.row(now), now),
         can_start=min(CAN_START_MAX, scheduler.capacity.can_start(target, now)) if target.is_candidate else 0,
         claim=unclaimed if claim.claimed_at is None else claim.ticket,
         claim_at=reservation.kept_at if claim.claimed_at is None else claim.claimed_at,

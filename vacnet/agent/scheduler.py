@@ -23,8 +23,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from vacnet.agent.capacity import Capacity, ScheduledTarget
-from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation
+from vacnet.agent.capacity import Capacity, ScheduledTarget, new_scheduled_target
+from vacnet.agent.claims import ClaimStep
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.draws import Draws
 from vacnet.agent.events import AgentSettings, Effect
@@ -41,7 +41,6 @@ from vacnet.agent.room.standing import Standings, announce_possible
 from vacnet.agent.room.take_back import TakeBack
 from vacnet.agent.saved_target import SavedTarget
 from vacnet.agent.share_memory import ShareMemory
-from vacnet.agent.space_target import new_space_target
 from vacnet.agent.spares import Spares, edit
 from vacnet.agent.starts import Starts
 from vacnet.agent.turns import Turns
@@ -135,8 +134,7 @@ class Scheduler:
         if name not in self.targets:
             local = new_local_target(definition, now)
             self.saved_targets.pop(name, SavedTarget()).restore(local)
-            space = new_space_target(local, factory, now)
-            self.targets[name] = ScheduledTarget(local, space, OwnClaim(factory), OwnReservation(factory))
+            self.targets[name] = new_scheduled_target(local, factory, now)
         return self.targets[name]
 
     def restore(self, name: str, saved: SavedTarget, now: float) -> None:
@@ -229,6 +227,7 @@ class Scheduler:
         self._total_processors(now)
         for target in self.in_turn():
             target.is_candidate = False
+            target.watch.expire(target.space, now)
             switched = target.switch_queue(self.host, self.rules, now)
             if switched or now >= min(target.space.next_update(now), target.local.queue.due):
                 self._update(target, now)
@@ -248,7 +247,7 @@ class Scheduler:
     def _find_ready(self, members: CountedMembers, now: float) -> list[ScheduledTarget]:
         """Make room where that is due; return the targets that could claim or start a machine now."""
         self._take_back(members, now)
-        updates = (target.space.next_decision(now) for target in self.in_turn())
+        updates = (target.next_decision(now) for target in self.in_turn())
         self.wake(min(updates, default=members.changes_at))
         keep_room = self.keep_room(now)
         for target in self.in_turn(self.targets[name] for name in self.large):
@@ -289,7 +288,7 @@ class Scheduler:
             return
         before = target.space.effect_of_answers(now)
         self._update(target, now)
-        self.wake(target.space.next_decision(now) if target.space.effect_of_answers(now) == before else now)
+        self.wake(target.next_decision(now) if target.space.effect_of_answers(now) == before else now)
 
     def plan_asking(self) -> None:
         self.ask_at = min([target.refresh_at for target in self.targets.values()], default=math.inf)

@@ -47,6 +47,7 @@ class Topic(enum.StrEnum):
     SNAPSHOTS = "snapshots"
     QUEUES = "queues"
     UNTAKEN = "untaken"
+    WORKERS = "workers"
     LEAVING = "leaving"
     STOP_SIGNAL = "stop-signal"
     OOM_KILLS = "oom-kills"
@@ -155,6 +156,8 @@ FAILURES_IN_A_ROW = 6
 """The same for machines that fail after they have found work."""
 LEAVING_SECONDS, IDLE_LEAVING_SECONDS = 3600.0, 120.0
 """How long a worker may take to leave, and how long if its queue says that no job runs."""
+REPLACED_SHOWN_SECONDS = 600.0
+"""How long it is shown that a faulty worker was replaced: longer than between two checks of a monitor."""
 UNHANDLED_SIGNAL_SECONDS, OUTDATED_SIGNAL_SECONDS = 86_400.0, 300.0
 """How long a missing handler is shown, and how long if the target has changed. It does not mend itself."""
 MEMORY_KILL_SECONDS = 3600.0
@@ -271,12 +274,17 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         f"jobs have been waiting in a target's queue for {duration_in_words(UNTAKEN_SECONDS)}, but its "
         "machines do not take them",
     ),
+    Topic.WORKERS: ConditionKind(
+        Status.WARNING,
+        "a long-running worker is stuck, blocked, silent or unhealthy; after one was replaced, the warning "
+        f"stays for {duration_in_words(REPLACED_SHOWN_SECONDS)}",
+    ),
     Topic.LEAVING: ConditionKind(
         Status.WARNING,
         (
             f"a worker is still running {duration_in_words(LEAVING_SECONDS)} after its stop signal (or after "
             f"`yield_seconds`, if that is longer), or after {duration_in_words(IDLE_LEAVING_SECONDS)} if no "
-            "job is running. Or a machine that has not written `job_started` is still running after "
+            "job is running in it. Or a machine that has not written `job_started` is still running after "
             "`yield_seconds`, although the queue is empty"
         ),
     ),

@@ -24,15 +24,8 @@ from vacnet.config.model import Target
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState, gain_of, state_of, tickets_available
 from vacnet.decide.demand import Demand
 from vacnet.decide.rollout import is_under_way
-from vacnet.gossip.rows import (
-    NO_CLAIM,
-    NO_ROLLOUT,
-    NOT_COUNTED,
-    RESERVATION,
-    BackoffWindow,
-    TargetRow,
-    Workers,
-)
+from vacnet.gossip.rows import NO_CLAIM, NO_ROLLOUT, NOT_COUNTED, RESERVATION, BackoffWindow, TargetRow
+from vacnet.gossip.worker_rows import Workers
 
 TICKET_KEEP_SECONDS = 600.0
 """A factory loses its tickets after it has been silent for this long."""
@@ -82,6 +75,9 @@ class Sums(NamedTuple):
     jobs_doubted: int = 0
     workers: int = 0
     worker_processors: int = 0
+    workers_reporting: int = 0
+    workers_occupied: int = 0
+    jobs_running: int = 0
     machines_silent: int = 0
 
 
@@ -218,9 +214,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
     unproven = successors = proven = running = starting = processors = awaited = starts = jobs = doubted = 0
     work = leaving = possible = 0.0
-    silent = sum([one.row.machines_running + one.row.machines_starting for one in reports if not one.live])
     counted: list[TargetReport] = []
-    workers = [workers_of(report.row) for report in reports if report.row.jobs_unproven and report.live]
     for report in reports:
         row = report.row
         running += row.machines_running
@@ -241,6 +235,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         work += taken * report.weight
         if report.keeps_tickets and (row.proofs or row.noworks or row.uncontradicted):
             counted.append(report)
+    silent = [report for report in reports if not report.live]
     counted = [report for report in counted if report.row.window.identity == identity]
     return Sums(
         proofs=sum(report.row.proofs for report in counted),
@@ -259,10 +254,21 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         launched=starts,
         jobs_unproven=jobs,
         jobs_doubted=doubted,
-        workers=sum([one.count for one in workers]),
-        worker_processors=sum([one.processors for one in workers]),
-        machines_silent=silent,
+        machines_silent=sum([one.row.machines_running + one.row.machines_starting for one in silent]),
+        **_sums_of_workers(reports),
     )
+
+
+def _sums_of_workers(reports: Collection[TargetReport]) -> dict[str, int]:
+    if not (workers := [workers_of(one.row) for one in reports if one.row.jobs_unproven and one.live]):
+        return {}
+    return {
+        "workers": sum([one.count for one in workers]),
+        "worker_processors": sum([one.processors for one in workers]),
+        "workers_reporting": sum([one.reporting for one in workers]),
+        "workers_occupied": sum([one.occupied for one in workers]),
+        "jobs_running": sum([one.jobs_running for one in workers]),
+    }
 
 
 def workers_of(row: TargetRow) -> Workers:
@@ -399,6 +405,10 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     workers: int = 0
     worker_processors: int = 0
     """Long-running workers on live hosts that were not asked to leave, and their processors."""
+    workers_reporting: int = 0
+    workers_occupied: int = 0
+    jobs_running: int = 0
+    """What those workers say about themselves: see `Workers`."""
     machines_silent: int = 0
     """The running and starting machines of factories that are not live."""
     jobs_set_aside: int = 0

@@ -28,9 +28,10 @@ from vacnet.gossip.anti_entropy import Pulls
 from vacnet.gossip.core import Core, addresses_of
 from vacnet.gossip.datagram_checks import ReceivedDatagram
 from vacnet.gossip.membership import Membership
-from vacnet.gossip.messages import Announce, Origin, Rows, Type, WireTarget
+from vacnet.gossip.messages import Announce, Origin, Rows, Type
 from vacnet.gossip.rows import FactoryRow, TargetRow
 from vacnet.gossip.table import Member
+from vacnet.gossip.wire_rows import WireTarget
 
 MEASURED_SECONDS = 30.0
 MEASURED_CHANGE = 0.25
@@ -59,8 +60,10 @@ def compare_target_rows(before: TargetRow | None, after: TargetRow, owner: str, 
     old, new = (codec.target_to_wire(row, 1, now) for row in (before, after))
     if _is_same(old, new):
         return ChangeSize.NONE
-    is_copy = after.window.opener != owner and _is_same(replace(old, window=new.window), new)
-    return ChangeSize.MINOR if is_copy else ChangeSize.MAJOR
+    minor = replace(old, jobs=new.jobs, window=new.window if after.window.opener != owner else old.window)
+    if old.workers and new.workers:
+        minor = replace(minor, workers=replace(old.workers, jobs_running=new.workers.jobs_running))
+    return ChangeSize.MINOR if _is_same(minor, new) else ChangeSize.MAJOR
 
 
 def _is_later_answer(before: TargetRow, after: TargetRow) -> bool:

@@ -14,17 +14,6 @@ from msgspec import convert
 from msgspec.structs import asdict, astuple, replace
 
 from vacnet.gossip import constants
-from vacnet.gossip.messages import (
-    WireCondition,
-    WireFactory,
-    WireHold,
-    WireRollout,
-    WireShared,
-    WireTarget,
-    WireUse,
-    WireWindow,
-    WireWorkers,
-)
 from vacnet.gossip.rows import (
     CAN_START_MAX,
     NO_HOLD,
@@ -41,8 +30,21 @@ from vacnet.gossip.rows import (
     RowCondition,
     SharedSettings,
     TargetRow,
-    Workers,
 )
+from vacnet.gossip.wire_rows import (
+    WireCondition,
+    WireFactory,
+    WireHold,
+    WireJobs,
+    WireReplaced,
+    WireRollout,
+    WireShared,
+    WireTarget,
+    WireUse,
+    WireWindow,
+    WireWorkers,
+)
+from vacnet.gossip.worker_rows import Jobs, Replaced, Workers
 
 MIB = 1 << 20
 ASKS_LAST, DOUBTED, MOVED = 1, 2, 4
@@ -56,6 +58,7 @@ AGES = (
     "error_age",
     "verdict_age",
     "waiting_age",
+    "replaced_age",
 )
 """The ages in a row, in addition to those in its window, hold and use."""
 
@@ -159,7 +162,20 @@ def _rollout_to_wire(rollout: Rollout) -> WireRollout | None:
 
 
 def _workers_to_wire(workers: Workers) -> WireWorkers:
-    return WireWorkers(clamp(workers.count, constants.CODE_MAX), clamp(workers.processors))
+    count, processors, *reported = astuple(workers)
+    most = constants.CODE_MAX
+    return WireWorkers(clamp(count, most), clamp(processors), *(clamp(one, most) for one in reported))
+
+
+def _jobs_to_wire(jobs: Jobs) -> WireJobs:
+    numbers = jobs.done_per_minute, jobs.failed_per_minute, jobs.failed_per_hour, jobs.oldest_seconds
+    done, failed, failed_per_hour, oldest = (None if one is None else clamp(one) for one in numbers)
+    return WireJobs(done, failed, failed_per_hour, jobs.is_whole_queue, oldest)
+
+
+def _replaced_to_wire(replaced: Replaced) -> WireReplaced:
+    streak = clamp(replaced.streak, constants.U7_MAX)
+    return WireReplaced(streak, replaced.successor_works, replaced.successor_is_faulty)
 
 
 def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
@@ -224,6 +240,9 @@ def _add_queue_to_wire(wire: WireTarget, row: TargetRow, now: float) -> WireTarg
         marks=ASKS_LAST * row.asks_last + DOUBTED * row.doubted + MOVED * row.has_moved,
         running=None if row.running == NOT_COUNTED else clamp(row.running, RUNNING_MAX),
         workers=None if row.workers is None else _workers_to_wire(row.workers),
+        jobs=None if row.jobs is None else _jobs_to_wire(row.jobs),
+        replaced=None if row.replaced is None else _replaced_to_wire(row.replaced),
+        replaced_age=to_optional_age(row.replaced_at, now),
     )
 
 
@@ -290,6 +309,9 @@ def _add_queue_to_row(row: TargetRow, wire: WireTarget, now: float) -> TargetRow
         has_moved=bool(wire.marks & MOVED),
         running=NOT_COUNTED if wire.running is None else wire.running,
         workers=None if wire.workers is None else Workers(**asdict(wire.workers)),
+        jobs=None if wire.jobs is None else Jobs(**asdict(wire.jobs)),
+        replaced=None if wire.replaced is None else Replaced(**asdict(wire.replaced)),
+        replaced_at=from_optional_age(wire.replaced_age, now),
     )
 
 

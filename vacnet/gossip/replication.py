@@ -19,10 +19,11 @@ from typing import NamedTuple
 import msgspec
 
 from vacnet.gossip import codec, constants
-from vacnet.gossip.messages import Announce, Origin, WireFactory, WireTarget, encode, is_printable
+from vacnet.gossip.messages import Announce, Origin, encode, is_printable
 from vacnet.gossip.rows import TargetRow
 from vacnet.gossip.security import Reject, Rejected
 from vacnet.gossip.table import Member, ReceivedRow, RowChange
+from vacnet.gossip.wire_rows import WireFactory, WireTarget
 
 PAGE_BYTES = constants.BODY_BYTES_MAX - 28
 """Space for rows. An Announce needs 28 bytes for three versions, flags and the headers of arrays."""
@@ -241,6 +242,7 @@ def _fitted(origin: Origin) -> Origin:
     if len(encode(origin)) <= PAGE_BYTES:
         return origin
     row = msgspec.structs.replace(origin.rows[0], use=None, running=None, rollout=None, workers=None)
+    row = msgspec.structs.replace(row, jobs=None, replaced=None, replaced_age=None)
     return msgspec.structs.replace(origin, rows=[row])
 
 

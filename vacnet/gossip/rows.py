@@ -20,6 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.gossip.messages import Address
+from vacnet.gossip.worker_rows import Jobs, Replaced, Workers
 
 TICKETS = 64
 """Tickets in a window, one for each bit of a word. After them, the target is open."""
@@ -292,13 +293,6 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 NO_ROLLOUT = Rollout()
 
 
-class Workers(msgspec.Struct, frozen=True, gc=False):
-    """A host's long-running workers that were not asked to leave."""
-
-    count: int
-    processors: int
-
-
 class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """What a factory says about one target.
 
@@ -390,6 +384,11 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     rollout: Rollout = NO_ROLLOUT
     workers: Workers | None = None
     """None if there are none, or the factory's release does not say."""
+    jobs: Jobs | None = None
+    replaced: Replaced | None = None
+    """None unless a faulty worker was replaced lately."""
+    replaced_at: float | None = None
+    """When that was, if this host did it."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):

@@ -20,9 +20,10 @@ import msgspec
 
 from vacnet.gossip import codec, constants
 from vacnet.gossip.liveness import Liveness
-from vacnet.gossip.messages import Address, WireTarget
+from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import FactoryRow, Flags, TargetRow
 from vacnet.gossip.security import ReplayWindow, factory_id
+from vacnet.gossip.wire_rows import WireTarget
 
 
 class Link:

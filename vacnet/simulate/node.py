@@ -47,7 +47,9 @@ from vacnet.agent.events import (
 )
 from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.timer import Timer
+from vacnet.agent.workers.news import REPORT_SECONDS, WorkerReport, WorkersReported
 from vacnet.config.model import Proof, Target
+from vacnet.config.queue import QueueKind
 from vacnet.decide.host_failures import Suspicion
 from vacnet.decide.rollout import RolloutStart
 from vacnet.decide.use_ledger import UseLedger
@@ -65,6 +67,9 @@ ASK_SECONDS = 0.1
 WALL_SECONDS = 1_700_000_000
 """Unix time at the start of a run."""
 REBOOTED = "host rebooted"
+REPORTING_KINDS = {QueueKind.CELERY, QueueKind.RQ}
+REPORT_PERIODS = 0.4
+"""Reports are read after this part of a long `work_seconds`, which keeps runs of days short."""
 
 
 class Network(msgspec.Struct):
@@ -148,6 +153,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     """Of the machines that have not ended."""
     moves: dict[str, int] = msgspec.field(default_factory=dict)
     """`Workload.moves` of each target, when this factory last asked its queue."""
+    reporting: set[str] = msgspec.field(default_factory=set)
+    """The targets whose workers' reports are being read."""
     disk: Disk = msgspec.field(default_factory=Disk)
     timer: Timer = msgspec.field(default_factory=Timer)
 
@@ -291,6 +298,30 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
         )
         self.clock.after(START_SECONDS, self._started, uuid)
         self.workloads[target.name].start(self.workers[uuid])
+        self.read_reports(target)
+
+    def read_reports(self, target: Target) -> None:
+        """Tell the agent regularly what a target's workers do, if they report it, until none is left."""
+        reports_jobs = target.is_long_running and target.queue and target.queue.kind in REPORTING_KINDS
+        if reports_jobs and target.name not in self.reporting:
+            self.reporting.add(target.name)
+            self._report_later(target.name, max(REPORT_SECONDS, REPORT_PERIODS * target.work_seconds))
+
+    def _report_later(self, target: str, seconds: float) -> None:
+        self.clock.after(seconds, self._report, target, seconds)
+
+    def _report(self, target: str, seconds: float) -> None:
+        if uuids := [uuid for uuid in self.workers if self.machines[uuid].target == target]:
+            self.tell(WorkersReported(target, tuple(filter(None, map(self.report_of, uuids)))))
+            self._report_later(target, seconds)
+        else:
+            self.reporting.remove(target)
+
+    def report_of(self, uuid: str) -> WorkerReport | None:
+        worker = self.workers[uuid]
+        if not worker.stays or not worker.has_booted:
+            return None
+        return WorkerReport(uuid=uuid, running=worker.jobs, done=worker.jobs_done)
 
     def _ask_to_leave(self, effect: AskToLeave) -> None:
         if worker := self.workers.get(effect.uuid):

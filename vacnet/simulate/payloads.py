@@ -41,10 +41,12 @@ class Worker(msgspec.Struct, eq=False, kw_only=True):
     """Its `shutdowntime`, once it was asked to leave."""
     jobs: int = 0
     """How many it runs now."""
+    jobs_done: int = 0
     waits: bool = False
     """Whether it waits for its first job until it is stopped."""
     stays: bool = False
     """Whether it waits for every job, until it is asked to leave."""
+    has_booted: bool = False
     is_over: bool = False
 
 
@@ -111,6 +113,7 @@ class Workload:
     def _has_booted(self, worker: Worker) -> None:
         if worker in self._booting:
             self._booting.remove(worker)
+            worker.has_booted = True
             self._expect(-self.payload.slots(worker.processors))
             self.on_change()
 
@@ -190,6 +193,7 @@ class Workload:
 
     def _job_done(self, worker: Worker) -> None:
         self._count_job(worker, -1)
+        worker.jobs_done += 1
         self._take_more(worker)
 
     def _count_job(self, worker: Worker, more: int) -> None:

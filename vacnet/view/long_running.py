@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
@@ -20,7 +20,7 @@ from vacnet.config.model import Proof
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import plural
 
-UNSIGNALLED_SECONDS = 30.0
+UNSIGNALLED_SECONDS = FAULTY_LEAVING_SECONDS = 30.0
 OTHER_SIGNAL = (
     "set stop_signal to the signal that shuts the workers down gracefully, or yield_seconds to the time of "
     "the longest job; a script with a trap must forward the signal"
@@ -66,7 +66,8 @@ class IgnoredRequests:
         self._idle_since: dict[str, float] = {}
         """By target: since when its queue has said that no job runs."""
 
-    def find(self, agent: Agent, now: float) -> list[TargetProblem]:
+    def find(self, agent: Agent, now: float, names: Mapping[str, str] | None = None) -> list[TargetProblem]:
+        """Return the warnings. `names` has those of the machines, by UUID."""
         targets, problems = agent.scheduler.targets, []
         idle = (name for name, target in targets.items() if _runs_no_job(target))
         self._idle_since = {name: self._idle_since.get(name, now) for name in idle}
@@ -78,8 +79,8 @@ class IgnoredRequests:
             }:
                 self._reported |= late
                 text = f"{plural(len(late), 'machine')} of {name} did not leave when asked"
-                advice = OTHER_SIGNAL if target.definition.is_long_running else NO_SIGNAL
-                remedy = f"{advice}; `vacnet stop` kills a machine"
+                first = next(one for one in machines if one.uuid in late)
+                remedy = _how_to_end(first, (names or {}).get(first.uuid, "NAME"))
                 problems.append(TargetProblem("machines.not-leaving", text, remedy, target=name))
         return problems
 
@@ -92,9 +93,18 @@ class IgnoredRequests:
             may_wait = target.demand.is_empty and target.definition.proof is Proof.FIZZLE
             has_shown_work = machine.proved_at is not None and not machine.proved_by_age
             return machine.leave_by + UNSIGNALLED_SECONDS if may_wait and not has_shown_work else math.inf
+        if machine.was_faulty and not machine.activity.running:
+            return machine.leave_by + FAULTY_LEAVING_SECONDS
         idle_since = max(machine.leave_by, self._idle_since.get(target.name, math.inf))
         longest = max(LEAVING_SECONDS, target.definition.yield_seconds)
         return min(idle_since + IDLE_LEAVING_SECONDS, machine.leave_by + longest)
+
+
+def _how_to_end(machine: OwnMachine, name: str) -> str:
+    kill = f"`vacnet stop {name} --reason stuck`"
+    if machine.was_faulty:
+        return f"kill it with {kill}; a job that it holds may be lost"
+    return f"{OTHER_SIGNAL if machine.definition.is_long_running else NO_SIGNAL}; {kill} kills a machine"
 
 
 def _runs_no_job(target: ScheduledTarget) -> bool:

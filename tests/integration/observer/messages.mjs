@@ -91,7 +91,15 @@ const rollout = shape([
   ["outdated_serving", whole(0, 65535), 0], ["at_start", whole(0, 65535), 0],
 ]);
 
-const workers = shape([["count", whole(0, 65535)], ["processors", u32]]);
+const reported = ["reporting", "jobs_running", "occupied", "slots_occupied", "faulty"];
+const workers = shape([["count", u16], ["processors", u32], ...reported.map((name) => [name, u16, 0])]);
+
+const jobs = shape([
+  ["done_per_minute", orNil(u32)], ["failed_per_minute", orNil(u32)], ["failed_per_hour", orNil(u32)],
+  ["is_whole_queue", flag], ["oldest_seconds", orNil(u32)],
+]);
+
+const replaced = shape([["streak", whole(0, 127)], ["successor_works", flag], ["successor_is_faulty", flag]]);
 
 const hold = shape([
   ["number", u32], ["author", shown(0, 253)], ["age", u32], ["held", flag], ["reason", shown(0, 64)],
@@ -113,7 +121,8 @@ const targetRow = shape([
   ["asking_time", whole(0, 127), 0], ["jobs_served", u32, 0],
   ["jobs_unproven", whole(0, 65535), 0], ["jobs_set_aside", u32, 0], ["unneeded", whole(0, 127), 0], ["marks", whole(0, 127), 0],
   ["use", orNil(use), null], ["running", orNil(whole(0, 65535)), null], ["rollout", orNil(rollout), null],
-  ["workers", orNil(workers), null],
+  ["workers", orNil(workers), null], ["jobs", orNil(jobs), null], ["replaced", orNil(replaced), null],
+  ["replaced_age", orNil(u32), null],
 ]);
 
 const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);

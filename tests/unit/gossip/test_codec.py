@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import structs
 
-from vacnet.gossip import codec, constants, messages
+from vacnet.gossip import codec, constants, messages, wire_rows
 from vacnet.gossip.broadcast import ChangeSize, compare_factory_rows, compare_target_rows
 from vacnet.gossip.packed import Entry, Evidence, pack, unpack
 from vacnet.gossip.replication import batches, origins, pages
@@ -25,10 +25,10 @@ from vacnet.gossip.rows import (
     RowCondition,
     SharedSettings,
     TargetRow,
-    Workers,
 )
 from vacnet.gossip.security import Reject, Rejected
 from vacnet.gossip.table import Table, TargetRows
+from vacnet.gossip.worker_rows import Jobs, Replaced, Workers
 
 NOW = 5000.0
 COUNTS = st.integers(0, 100_000)
@@ -71,7 +71,10 @@ ROWS = st.builds(
         st.integers(1, 10**7),
         st.booleans(),
     ),
-    workers=st.none() | st.builds(Workers, st.integers(1, 65535), st.integers(1, 1 << 31)),
+    workers=st.none() | st.builds(Workers, st.integers(1, 65535), COUNTS, *[st.integers(0, 65535)] * 5),
+    jobs=st.none() | st.builds(Jobs, done_per_minute=st.none() | COUNTS, oldest_seconds=st.none() | COUNTS),
+    replaced=st.none() | st.builds(Replaced, streak=st.integers(0, 127), successor_works=st.booleans()),
+    replaced_at=TIMES,
     rollout=st.builds(
         Rollout,
         outdated_serving=st.integers(0, 65535),
@@ -147,7 +150,9 @@ LONGEST = TargetRow(
     hold=Hold((1 << 32) - 1, "a" * 253, 0.0, held=True, reason="r" * 64),
     use=PastUse(1e12, -1e12, 0.0, 4e8, has_factor=True), running=1 << 31, has_moved=True,
     rollout=Rollout(restarts=1 << 40, outdated=1 << 20, slots_outdated=1 << 20, has_run=True),
-    workers=Workers(1 << 20, 1 << 40),
+    workers=Workers(*[1 << 40] * 7), replaced=Replaced(streak=1 << 40), replaced_at=0.0,
+    jobs=Jobs(done_per_minute=1 << 40, failed_per_minute=1 << 40, failed_per_hour=1 << 40,
+              oldest_seconds=1 << 40),
 )  # fmt: skip
 
 
@@ -176,7 +181,7 @@ def _fields(row):
 
 def _over_the_wire(row):
     sent = messages.encode(codec.target_to_wire(row, 7, NOW))
-    return codec.target_from_wire(msgspec.msgpack.decode(sent, type=messages.WireTarget), NOW)
+    return codec.target_from_wire(msgspec.msgpack.decode(sent, type=wire_rows.WireTarget), NOW)
 
 
 @pytest.mark.medium
@@ -196,7 +201,7 @@ def test_after_one_trip_every_further_holder_has_the_same_contents(row):
 @given(FACTORIES)
 def test_a_factorys_row_travels_unchanged(row):
     sent = messages.encode(codec.factory_to_wire(row, 7, None, NOW))
-    received = msgspec.msgpack.decode(sent, type=messages.WireFactory)
+    received = msgspec.msgpack.decode(sent, type=wire_rows.WireFactory)
     after = codec.factory_from_wire(received, row.name, NOW)
     if row.deadline_at is not None and after.deadline_at is not None:
         assert row.deadline_at - 0.1 - 1e-6 <= after.deadline_at <= row.deadline_at + 1e-6
@@ -223,7 +228,7 @@ def test_as_many_conditions_travel_as_fit_and_keep_their_beginning(target, arriv
 def test_a_row_of_an_older_release_has_unknown_conditions():
     wire = codec.factory_to_wire(FactoryRow(name="f", conditions=()), 1, None, NOW)
     known = wire.__struct_fields__.index("conditions")
-    older = msgspec.convert(structs.astuple(wire)[:known], messages.WireFactory)
+    older = msgspec.convert(structs.astuple(wire)[:known], wire_rows.WireFactory)
     assert [codec.factory_from_wire(one, "f", NOW).conditions for one in (wire, older)] == [(), None]
 
 
@@ -337,12 +342,11 @@ def test_the_longest_rows_of_the_longest_names_fit_into_datagrams():
 
 
 def test_a_row_without_use_is_sent_without_its_field():
-    wire = codec.target_to_wire(
-        structs.replace(LONGEST, use=None, running=NOT_COUNTED, rollout=Rollout(), workers=None), 1, NOW
-    )
+    row = structs.replace(LONGEST, use=None, running=NOT_COUNTED, rollout=Rollout(), workers=None)
+    wire = codec.target_to_wire(structs.replace(row, jobs=None, replaced=None, replaced_at=None), 1, NOW)
     message = messages.Announce(0, 1, 1, urgent=False, factory=None, rows=[wire])
     (sent,) = msgspec.msgpack.decode(messages.encode(message))[5]
-    assert len(sent) == len(wire.__struct_fields__) - 4
+    assert len(sent) == len(wire.__struct_fields__) - 7
     assert messages.decode(messages.Type.ANN, messages.encode(message)) == message
 
 
@@ -374,7 +378,7 @@ EARLIER = bytes.fromhex("9f01a0c40831323334353637380404cd03e800c001c40855bc8960a
 
 
 def test_digests_that_are_computed_differently_are_not_compared():
-    earlier = msgspec.msgpack.decode(EARLIER, type=messages.WireFactory)
+    earlier = msgspec.msgpack.decode(EARLIER, type=wire_rows.WireFactory)
     assert earlier.settings_digest.hex() == "55bc8960a128449c"
     row = codec.factory_from_wire(earlier, "f1", NOW)
     assert (row.settings_digest, row.software_version) == (b"", "0.1.0")

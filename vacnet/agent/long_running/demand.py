@@ -244,7 +244,7 @@ class LongRunningDemand(DemandSource):
         target, slots, each = status.target, status.jobs_unproven, status.target.slots_each
         kept = max(self.need.slots, self.keep.slots, target.min_machines_running * each)
         may_add_spares = not demand.unserved and not status.needs_probe
-        idle = self.idle.count(target, status.workers)
+        idle = self.idle.count(status)
         return replace(
             demand,
             waiting=answer.waiting,
@@ -278,10 +278,13 @@ def counts_all_running(status: TargetStatus) -> bool:
 def _reading_of(status: TargetStatus) -> Reading:
     answer, slots, each = status.answer, status.jobs_unproven, status.target.slots_each
     leaving = leaving_of(status)  # each has at least one job, or it would have gone
+    is_exact = counts_all_running(status) and not (leaving and each > 1)
+    busy = 0 if is_exact else status.jobs_running  # the queue's count is newer
     return Reading(
         answer,
         slots,
-        held=max(0, answer.running - leaving),
-        is_exact=counts_all_running(status) and not (leaving and each > 1),
+        held=max(busy, answer.running - leaving),
+        busy=busy,
+        is_exact=is_exact,
         is_creating=status.machines_starting > 0,
     )

@@ -1,6 +1,6 @@
 """How many of a target's workers have no job, and how long a new one takes to start up.
 
-The queue does not say which worker is idle, and some queues do not count running jobs at all. A busy worker
+Only some workers say whether they are idle, and some queues do not count running jobs at all. A busy worker
 that is asked by mistake finishes its job first, so that costs a restart.
 """
 
@@ -12,6 +12,7 @@ import msgspec
 
 from vacnet.agent.long_running.load import RETRY_SECONDS, Reading
 from vacnet.config.model import Target
+from vacnet.decide.target_status import TargetStatus
 
 
 class Idle(msgspec.Struct):
@@ -38,11 +39,14 @@ class Idle(msgspec.Struct):
         has_regretted = needed > reading.slots and answer.at < self._lost_at + target.idle_seconds
         self.is_wary = (self.is_wary or has_regretted) and answer.at < self._used_at + target.idle_seconds
 
-    def count(self, target: Target, workers: int) -> int:
+    def count(self, status: TargetStatus) -> int:
         """Return how many of the workers seem to have no job, and are above the minimum."""
         if self._last is None or not self._is_empty:
             return 0
-        return max(0, workers - max(self._last.held, target.min_machines_running))
+        busy = self._last.held  # at worst, each job has a worker of its own
+        if status.target.slots_each > 1 and status.workers_reporting == status.workers:
+            busy = min(busy, max(1, status.workers_occupied))
+        return max(0, status.workers - max(busy, status.target.min_machines_running))
 
     @property
     def is_sure(self) -> bool:

@@ -1,7 +1,7 @@
-"""Asks this host's workers to leave: those that the plan covers, old ones, and those not wanted here.
+"""Asks this host's workers to leave: those that the plan covers, old and faulty ones, and unwanted ones.
 
-Nobody needs to know which of them is busy, because a busy one finishes its job first. `take_back.py` asks
-workers to leave for other targets.
+A busy one finishes its jobs first, but takes no others meanwhile. So idle ones go first, where it is known
+which they are. `take_back.py` asks workers to leave for other targets.
 """
 
 from __future__ import annotations
@@ -16,9 +16,10 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.events import AskToLeave
 from vacnet.agent.long_running.census import Group, census_of_host
+from vacnet.agent.long_running.faulty import follow_replacements, next_faulty
 from vacnet.agent.long_running.minimum import own_minimum
 from vacnet.agent.long_running.own_part import choose, own_cut
-from vacnet.agent.long_running.plan import Plan, Why, over_cap
+from vacnet.agent.long_running.plan import Cut, Plan, Why, over_cap
 from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.rules import Rule
@@ -30,6 +31,8 @@ DRAINED = "its host is drained"
 OLD = "its time is nearly up"
 OUTDATED = "it is outdated"
 EDITED = "its target's workers no longer stay"
+STUCK = "it takes no jobs"
+UNHEALTHY = "worker_health_command fails"
 NOT_WANTED = {
     Rule.SHARE_NONE: "its target has no share",
     Rule.HOLD_SPACE: "its target is held",
@@ -41,6 +44,8 @@ CANNOT_CREATE = (Rule.ENGINE_AWAY, Rule.CVMFS_AWAY, Rule.CREDENTIALS_AWAY, Rule.
 LAST_PART = 0.1
 """A worker is asked when once to twice this part of its life is left, so that not all go together."""
 LOTS = 1024
+BUSY_SURPLUS_SECONDS = 600.0
+"""A busy worker stays until it has been surplus for so long, and for `idle_seconds`."""
 
 
 class Leaving(msgspec.Struct):
@@ -51,22 +56,27 @@ class Leaving(msgspec.Struct):
     now: float
     due: float = math.inf
     """When the next look is needed."""
+    _is_moving: bool = False
+    """Whether workers leave this host in reserve for the site's own hosts."""
 
     def review(self) -> list[AskToLeave]:
         """Ask workers to leave for the first reason that applies. The others need a new plan after that.
 
-        The oldest are first, so one that hangs does not stay for ever. But while jobs wait, those are the
-        nearest to the end of a slow boot.
+        Among equals the oldest are first, so one that hangs does not stay for ever. But while jobs wait,
+        those are the nearest to the end of a slow boot.
         """
         target = self.target
         workers = [one for one in target.local.unfinished() if one.is_serving]
+        follow_replacements(target)
         if (workers or target.rollout.is_active) and (reason := self._why_none_stays()):
             target.rollout.at_start.forget_replaced()
             return [self._ask(one, reason) for one in workers]
         if not workers:
+            target.watch.faulty_since = target.watch.surplus_since = math.inf
             return []
         if target.demand.waiting:
             workers.reverse()
+        workers.sort(key=lambda one: one.activity.value)
         plan = self._plan()
         target.rollout.irreplaceable = plan.irreplaceable
         if not plan.retires_old:
@@ -78,6 +88,7 @@ class Leaving(msgspec.Struct):
             list(self._over_host_cap(workers))
             or [self._ask(one, OLD) for one in old]
             or list(self._planned([one for one in workers if one.uuid not in kept], plan))
+            or self._faulty(workers, plan)
             or [
                 self._ask(one, OUTDATED)
                 for one in Replacing(target, self.capacity, self.now).vacate(plan.vacate)
@@ -96,6 +107,7 @@ class Leaving(msgspec.Struct):
         space, slots_to_move = self.target.space, 0
         if space.overflow and not space.replacement.is_active:
             slots_to_move = space.overflow.take_slots_to_move(self.now)
+        self._is_moving = slots_to_move > 0
         return space.plan(slots_to_move=slots_to_move, can_start=self._can_start_anywhere())
 
     def _can_start_anywhere(self) -> bool:
@@ -125,14 +137,41 @@ class Leaving(msgspec.Struct):
         if plan.leave and self.now < target.rollout.census_due:
             self.due = min(self.due, target.rollout.census_due)
             return
+        surplus_since, target.watch.surplus_since = target.watch.surplus_since, math.inf
+        target.watch.awaits_idle = bool(plan.leave)
         for cut in plan.leave:
-            for machine in choose(target, own_cut(target, cut), workers, self.now):
+            for machine in self._covered(cut, workers, surplus_since):
                 if cut.why is Why.OVER_CAP:
                     yield self._ask(machine, OVER_CAP)
                     continue
                 if cut.group is Group.OUTDATED and not plan.has_shrunk:
                     target.rollout.at_start.note_replaced(machine)
                 yield self._ask(machine, OUTDATED if cut.group is Group.OUTDATED else NOT_NEEDED)
+
+    def _covered(self, cut: Cut, workers: Sequence[OwnMachine], surplus_since: float) -> list[OwnMachine]:
+        """Return this host's part of a cut. Workers that are merely surplus leave when they are idle."""
+        target, now = self.target, self.now
+        any_kind = list(choose(target, own_cut(target, cut), workers, now))
+        is_replaced = cut.group is Group.OUTDATED and not target.space.replacement.is_stopped
+        if cut.why is Why.OVER_CAP or is_replaced or self._is_moving:
+            return any_kind
+        free = (one for one in workers if one.activity.is_free or one.activity.is_faulty)
+        idle = list(choose(target, own_cut(target, cut, only_idle=True), free, now))
+        if any_kind:
+            target.watch.surplus_since = min(surplus_since, now)
+        due = target.watch.surplus_since + max(BUSY_SURPLUS_SECONDS, target.definition.idle_seconds)
+        if now < due:
+            self.due = min(self.due, due)
+        return idle or (any_kind if now >= due else [])
+
+    def _faulty(self, workers: Sequence[OwnMachine], plan: Plan) -> list[AskToLeave]:
+        machine, due = next_faulty(self.target, workers, plan, self.now)
+        if machine is None or self.now < due:
+            self.due = min(self.due, due)
+            return []
+        self.target.watch.replacements.record(self.now)
+        self.target.space.source.woken()
+        return [self._ask(machine, UNHEALTHY if machine.activity.is_unhealthy else STUCK)]
 
     def _is_old(self, machine: OwnMachine, *, retires: bool) -> bool:
         """Return whether a worker is near a deadline. The built-in one kills nothing, so it can wait."""
@@ -151,6 +190,7 @@ class Leaving(msgspec.Struct):
         return self.now >= old_at
 
     def _ask(self, machine: OwnMachine, reason: str) -> AskToLeave:
+        machine.was_faulty = machine.activity.is_faulty
         self.target.local.ask_to_leave(machine, self.now)
         self.target.space.mark_changed()
         self.due = self.now

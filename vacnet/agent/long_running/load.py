@@ -1,12 +1,12 @@
-"""How many long-running workers a target needs, from the answers of its queue alone.
+"""How many long-running workers a target needs, from the answers of its queue.
 
 All numbers are *slots*: a worker has one for each job that it runs at once. `Need` grows in steps while jobs
 wait, and `Keep` shrinks in steps once they have not for a while. Workers are started up to the first, and
 asked to leave down to the second.
 
-Such workers say nothing about themselves. But while jobs wait, every slot is either busy or *untried*: its
-worker was started, and has yet to take a job. So the slots that are needed are the busy ones, and one for
-each waiting job.
+While jobs wait, every slot is either busy or *untried*: its worker was started, and has yet to take a job.
+So the slots that are needed are the busy ones, and one for each waiting job. Some queues count the busy ones,
+and some workers report their jobs, a few seconds late. The rest follows from how the count changes.
 """
 
 from __future__ import annotations
@@ -54,6 +54,8 @@ class Reading(msgspec.Struct, frozen=True):
     """Whether they run no others."""
     is_creating: bool
     """Whether a worker has yet to begin its boot, for example because its image is being pulled."""
+    busy: int = 0
+    """Slots that are known to run a job."""
 
     @property
     def runs_no_job(self) -> bool:
@@ -134,7 +136,7 @@ class Need(msgspec.Struct):
             untried = reading.slots - reading.held - self._written_off
         elif not rise and self._rose_at < self.taken_at < reading.answer.at and untried <= self._maybe_busy:
             untried = 0  # the count stands still after younger slots took jobs, so these have had time too
-        self._untried = min(reading.slots, max(0, untried))
+        self._untried = max(0, min(reading.slots - reading.busy, untried))
         self._maybe_busy = min(self._untried, self._maybe_busy)
         if rise > 0:
             self._maybe_busy, self._rose_at = self._untried, reading.answer.at

@@ -43,11 +43,15 @@ def _place(report: TargetReport) -> tuple[bool, int]:
 
 
 def own_minimum(target: ScheduledTarget) -> list[OwnMachine]:
-    """Return this host's workers that stay. The youngest that have started up are least likely to hang."""
+    """Return this host's workers that stay: busy ones, or else the youngest that have started up."""
     if not (count := minimum_by_host(target)[target.claim.factory]):
         return []
     workers = (one for one in target.local.unfinished() if one.is_serving)
-    return sorted(workers, key=lambda one: (one.proved_at is None, -one.created_at))[:count]
+    return sorted(workers, key=_value, reverse=True)[:count]
+
+
+def _value(worker: OwnMachine) -> tuple[tuple[bool, bool], bool, float]:
+    return worker.activity.value, worker.proved_at is not None, worker.created_at
 
 
 def review_take_over(target: ScheduledTarget, capacity: Capacity, now: float) -> bool:

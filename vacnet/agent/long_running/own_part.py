@@ -36,15 +36,18 @@ def _reports_ahead(target: ScheduledTarget) -> list[TargetReport]:
     return [one for one in others if place(one.factory, is_fit=not one.row.doubted) < own]
 
 
-def own_cut(target: ScheduledTarget, cut: Cut) -> Cut:
-    """Return what the hosts ahead leave of a cut."""
+def own_cut(target: ScheduledTarget, cut: Cut, *, only_idle: bool = False) -> Cut:
+    """Return what the hosts ahead leave of a cut. With `only_idle`, they keep their occupied workers."""
     size, is_rolling_out = cut.size, target.space.replacement.is_active
     kept = Counter[str]() if is_rolling_out else minimum_by_host(target)
     for report in _reports_ahead(target):
         if cut.why is not Why.OVER_CAP or report.row.workers:  # releases before 0.34 keep those above a cap
             there = census_of_host(report.row, is_rolling_out=is_rolling_out).of(cut.group)
-            stay = kept[report.factory]
-            size -= there - Size(stay, stay * there.slots // max(1, there.workers))
+            count, workers = kept[report.factory], workers_of(report.row)
+            stay = Size(count, count * there.slots // max(1, there.workers))
+            if only_idle and not is_rolling_out and workers.occupied > count:
+                stay = Size(workers.occupied, workers.slots_occupied)
+            size -= there - stay
     return Cut(cut.group, size, cut.why)
 
 
@@ -60,10 +63,10 @@ def choose(
 
 
 def may_give_way(target: ScheduledTarget, now: float) -> list[OwnMachine]:
-    """Return this host's workers that are above the minimum, and could be replaced."""
+    """Return this host's workers that are above the minimum, could be replaced, and seem to be idle."""
     kept = {one.uuid for one in own_minimum(target)}
     workers = (one for one in target.local.unfinished() if one.is_serving and one.uuid not in kept)
-    return [one for one in workers if target.rollout.is_replaceable(one, now)]
+    return [one for one in workers if target.rollout.is_replaceable(one, now) and not one.activity.is_busy]
 
 
 def own_idle(target: ScheduledTarget, idle: int, taker: ScheduledTarget, now: float) -> list[OwnMachine]:
@@ -71,5 +74,6 @@ def own_idle(target: ScheduledTarget, idle: int, taker: ScheduledTarget, now: fl
     kept, takers = minimum_by_host(target), taker.space.totals.reports
     for report in _reports_ahead(target):
         if report.factory in takers and takers[report.factory].row.processors_possible:
-            idle -= workers_of(report.row).count - kept[report.factory]
+            workers = workers_of(report.row)
+            idle -= workers.count - max(kept[report.factory], workers.occupied)
     return may_give_way(target, now)[: max(0, idle)]

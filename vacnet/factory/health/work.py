@@ -37,6 +37,7 @@ from vacnet.view.long_running import IgnoredRequests, queues_that_stand_still
 from vacnet.view.starving import TOLD_ANYWHERE, MissingWorkers
 from vacnet.view.waiting import WaitingJobs
 from vacnet.view.work import UselessTargets, failing_targets, startable_targets, why_idle
+from vacnet.view.workers import faulty_workers
 
 CHECK_SECONDS = 5.0
 MACHINES_READ = 100
@@ -130,7 +131,9 @@ class WorkWatch:
         self._warnings.replace(
             Topic.UNTAKEN, [*self._jobs.untaken(agent, now), *queues_that_stand_still(agent, now)]
         )
-        self._warnings.replace(Topic.LEAVING, self._requests.find(agent, now))
+        names = {one.uuid: one.name for one in self._machines()}
+        self._warnings.replace(Topic.WORKERS, faulty_workers(agent, names, now))
+        self._warnings.replace(Topic.LEAVING, self._requests.find(agent, now, names))
         self._warnings.replace(Topic.WAITING, self._jobs.beside_room(agent, now))
         told = (problem for topic in TOLD_ANYWHERE for problem in self._warnings.about(topic))
         for topic, problems in self._missing.find(agent, told, now).items():

@@ -1,0 +1,41 @@
+"""Chooses the stuck or unhealthy worker that this host replaces, if it is this host's turn."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.long_running.plan import Plan
+from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.workers.activity import ANNOUNCE_SECONDS
+from vacnet.decide import tickets
+
+
+def follow_replacements(target: ScheduledTarget) -> None:
+    """Read what other hosts have replaced. Jobs that were set aside then get another try."""
+    others = [one.row for one in target.space.others() if one.live and one.row.replaced]
+    if target.watch.replacements.follow(target.local.unfinished(), others):
+        target.space.source.woken()
+
+
+def next_faulty(
+    target: ScheduledTarget, workers: Sequence[OwnMachine], plan: Plan, now: float
+) -> tuple[OwnMachine | None, float]:
+    """Return the next worker to replace, and when; never while another host has an earlier turn."""
+    watch = target.watch
+    faulty = [
+        one
+        for one in workers
+        if one.activity.is_faulty and target.rollout.group_of(one, now) not in plan.irreplaceable
+    ]
+    watch.faulty_since = min(watch.faulty_since, now) if faulty else math.inf
+    if not faulty or _is_behind(target):
+        return None, math.inf
+    first = min(faulty, key=lambda one: (one.activity.is_busy, one.created_at))
+    return first, max(watch.faulty_since + ANNOUNCE_SECONDS, watch.replacements.next_at)
+
+
+def _is_behind(target: ScheduledTarget) -> bool:
+    others = (one for one in target.space.others() if one.live and one.row.workers and one.row.workers.faulty)
+    return any(tickets.lot(one.factory) < tickets.lot(target.claim.factory) for one in others)

@@ -1,0 +1,102 @@
+"""Whether one worker is idle, busy or stuck."""
+
+from __future__ import annotations
+
+import math
+
+import msgspec
+
+from vacnet.agent.workers.news import WorkerReport
+from vacnet.api.workers import WorkerState
+
+STUCK_SECONDS = 120.0
+"""For so long a worker may start nothing while jobs wait."""
+HELD_PART = 0.75
+"""A message that was held for this part of that time may be what the worker waits for."""
+OCCUPIED_SECONDS = 15.0
+"""A worker that was not seen idle for so long is occupied. One with short jobs never is."""
+ANNOUNCE_SECONDS = 5.0
+"""Long enough for other hosts to hear that a worker is no longer occupied."""
+
+
+class Activity(msgspec.Struct):
+    """What is known about one worker. Without knowledge, it counts as idle."""
+
+    report: WorkerReport | None = None
+    """The last one; None if it has never reported, or the broker cannot be read."""
+    is_unhealthy: bool = False
+    has_worked: bool = False
+    """Whether it has ever begun a job or passed its health check."""
+    is_occupied: bool = False
+    """What other hosts are told, so it changes less often than `is_busy`."""
+    was_freed: bool = False
+    """Whether the last report has made `is_free` true."""
+    is_free: bool = True
+    """Whether it has no job, and other hosts know that it may leave."""
+    is_overdue: bool = False
+    """Whether it has begun no job for `STUCK_SECONDS`, or has been silent, while jobs waited."""
+    _may_hold_jobs: bool = False
+    _idle_at: float = -math.inf
+    _freed_at: float = -math.inf
+    _progress_at: float = -math.inf
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it may have a job. Celery's `-P solo` is silent during one."""
+        return self.report is not None and (self.report.running > 0 or self.report.is_silent)
+
+    @property
+    def is_faulty(self) -> bool:
+        """Whether it should be replaced."""
+        return self.state in {WorkerState.STUCK, WorkerState.UNHEALTHY}
+
+    @property
+    def running(self) -> int | None:
+        """The jobs that it runs now, if that is known."""
+        return None if self.report is None or self.report.is_silent else self.report.running
+
+    @property
+    def state(self) -> WorkerState | None:
+        if self.is_unhealthy:
+            return WorkerState.UNHEALTHY
+        if self.report is None:
+            return None
+        if self.report.is_silent:
+            return WorkerState.SILENT
+        if self.is_overdue:
+            return WorkerState.BLOCKED if self._may_hold_jobs else WorkerState.STUCK
+        if self.report.running:
+            return WorkerState.BUSY
+        return WorkerState.PAUSED if self.report.is_paused else WorkerState.IDLE
+
+    @property
+    def value(self) -> tuple[bool, bool]:
+        """Workers with the least value leave first."""
+        return not self.is_faulty, self.is_busy
+
+    def check(self, *, is_healthy: bool) -> None:
+        self.is_unhealthy, self.has_worked = not is_healthy, self.has_worked or is_healthy
+
+    def read(
+        self, report: WorkerReport | None, waiting_since: float, held_seconds: float, now: float
+    ) -> None:
+        """Follow a report; jobs have waited at every poll since that time."""
+        last, self.report = self.report, report
+        if report is None or last is None or _may_be_working(last, report):
+            self._progress_at = now
+        self.has_worked |= report is not None and bool(report.running or report.done)
+        self.is_overdue = now >= max(self._progress_at, waiting_since) + STUCK_SECONDS
+        self._may_hold_jobs = held_seconds >= HELD_PART * STUCK_SECONDS
+        if not self.is_busy:
+            self._freed_at = now if self.is_occupied else self._freed_at
+            self._idle_at = now
+        self.is_occupied = now >= self._idle_at + OCCUPIED_SECONDS
+        is_free = not self.is_busy and now >= self._freed_at + ANNOUNCE_SECONDS
+        self.is_free, self.was_freed = is_free, is_free and not self.is_free
+
+
+def _may_be_working(last: WorkerReport, report: WorkerReport) -> bool:
+    if report.is_silent or last.is_silent:
+        return report.is_silent != last.is_silent
+    is_unknown = report.done is None  # short jobs may run between two reports
+    return is_unknown or report.is_paused or report.running > 0 or report.done != last.done

@@ -1,0 +1,132 @@
+"""Takes the news of one target's workers on this host, and sums it up for the target's row."""
+
+from __future__ import annotations
+
+import math
+
+import msgspec
+from msgspec.structs import replace
+
+from vacnet.agent.events import QueueAnswered
+from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.queues.asking import VALID_PERIODS
+from vacnet.agent.space_target import SpaceTarget
+from vacnet.agent.workers.news import QueueCounters, WorkerReport, WorkersReported
+from vacnet.agent.workers.replacements import Replacements
+from vacnet.agent.workers.throughput import Throughput
+from vacnet.gossip.rows import TargetRow
+from vacnet.gossip.worker_rows import Jobs
+
+VALID_SECONDS_MIN = 15.0
+"""Reports count for so long, or for as long as an answer of the queue."""
+
+
+class WorkerWatch(msgspec.Struct):
+    """What this host knows about the workers and jobs of one target, beyond each machine's `activity`."""
+
+    began_at: float
+    """The counters of machines from before this time include jobs that another process has counted."""
+    of_workers: Throughput = msgspec.field(default_factory=Throughput)
+    of_queue: Throughput = msgspec.field(default_factory=Throughput)
+    replacements: Replacements = msgspec.field(default_factory=Replacements)
+    faulty_since: float = math.inf
+    """Since when this host has had a worker that it would replace."""
+    surplus_since: float = math.inf
+    """Since when a busy worker of this host has been surplus."""
+    awaits_idle: bool = False
+    """Whether a worker would leave if it were idle."""
+    _counted: dict[str, WorkerReport] = msgspec.field(default_factory=dict)
+    _valid_until: float = math.inf
+    _counters: QueueCounters | None = None
+    _counters_valid_until: float = math.inf
+    _oldest_seconds: float | None = None
+
+    def read_reports(self, event: WorkersReported, space: SpaceTarget, now: float) -> bool:
+        """Follow the reports; return whether a worker may have to leave because of them."""
+        local, reports = space.local, {one.uuid: one for one in event.reports or ()}
+        waiting_since = space.backlog.since if space.status.demand.waiting else math.inf
+        machines = local.unfinished()
+        before = _verdicts(machines)
+        for machine in machines:
+            machine.activity.read(reports.get(machine.uuid), waiting_since, event.held_seconds, now)
+        local.invalidate_counts()
+        space.mark_changed()
+        if event.reports is None:
+            self._valid_until = math.inf
+            self.of_workers.lose_track()
+        else:
+            self._valid_until = now + max(VALID_SECONDS_MIN, VALID_PERIODS * local.target.work_seconds)
+            self._count_jobs(reports, machines, now)
+        is_awaited = self.awaits_idle or space.status.demand.idle > 0
+        return _verdicts(machines) != before or (
+            is_awaited and any(one.activity.was_freed for one in machines)
+        )
+
+    def _count_jobs(self, reports: dict[str, WorkerReport], machines: list[OwnMachine], now: float) -> None:
+        adopted = {one.uuid for one in machines if one.created_at < self.began_at}
+        if not adopted and not self._counted:
+            self.of_workers.begin()
+        for uuid, report in reports.items():
+            last = self._counted.get(uuid) or (report if uuid in adopted else None)
+            if report.done is not None:
+                self.of_workers.add(*_increase(last, report.done, report.failed), now)
+        kept = {one.uuid: self._counted[one.uuid] for one in machines if one.uuid in self._counted}
+        self._counted = kept | reports
+
+    def read_answer(self, answer: QueueAnswered, work_seconds: float, now: float) -> None:
+        """Follow an answer that this factory got."""
+        last, counters = self._counters, answer.counters
+        self._counters, self._oldest_seconds = counters, answer.oldest_seconds
+        self._counters_valid_until = now + VALID_PERIODS * work_seconds if counters else math.inf
+        if counters:
+            self.of_queue.add(*_increase(last or counters, counters.done, counters.failed), now)
+        elif last:
+            self.of_queue.lose_track()
+
+    def expire(self, space: SpaceTarget, now: float) -> None:
+        """Forget news that has ceased to come."""
+        if now >= self._counters_valid_until:  # another factory polls now
+            self._counters, self._counters_valid_until = None, math.inf
+            self.of_queue.lose_track()
+        if now >= self._valid_until:
+            name, has_workers = space.local.target.name, bool(space.local.unfinished())
+            self.read_reports(WorkersReported(name, None if has_workers else ()), space, now)
+            self._valid_until = math.inf
+
+    def next_change(self, now: float) -> float:
+        """Return when `expire` is due, or the row changes although no news comes."""
+        if self._valid_until < math.inf:
+            return min(self._valid_until, self._counters_valid_until)
+        return min(self._counters_valid_until, self.of_workers.next_change(now))
+
+    def jobs(self, now: float) -> Jobs | None:
+        is_whole_queue = self._counters is not None
+        done, failed, failed_in_hour = (self.of_queue if is_whole_queue else self.of_workers).rates(now)
+        if done is None and self._oldest_seconds is None:
+            return None
+        return Jobs(
+            done_per_minute=done,
+            failed_per_minute=failed,
+            failed_per_hour=failed_in_hour,
+            is_whole_queue=is_whole_queue,
+            oldest_seconds=None if self._oldest_seconds is None else int(self._oldest_seconds),
+        )
+
+    def add_to(self, row: TargetRow, now: float) -> TargetRow:
+        replaced, replaced_at = self.replacements.row(now)
+        workers = row.workers
+        if workers and workers.faulty and self.faulty_since == math.inf:
+            workers = replace(workers, faulty=0)
+        return replace(row, workers=workers, jobs=self.jobs(now), replaced=replaced, replaced_at=replaced_at)
+
+
+def _verdicts(machines: list[OwnMachine]) -> list[tuple[bool, bool]]:
+    return [(one.activity.is_faulty, one.activity.has_worked) for one in machines]
+
+
+def _increase(
+    last: WorkerReport | QueueCounters | None, done: int, failed: int | None
+) -> tuple[int, int | None]:
+    """Return by how much two counters have risen. One that has fallen was reset."""
+    done_before, failed_before = (last.done or 0, last.failed or 0) if last else (0, 0)
+    return max(0, done - done_before), None if failed is None else max(0, failed - failed_before)

@@ -1,0 +1,43 @@
+"""The parts of a target's row that are about its long-running workers and their jobs."""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class Workers(msgspec.Struct, frozen=True, gc=False):
+    """A host's long-running workers that were not asked to leave."""
+
+    count: int
+    processors: int
+    reporting: int = 0
+    """Those whose running jobs are known."""
+    jobs_running: int = 0
+    """Of those workers. A change waits for the next heartbeat."""
+    occupied: int = 0
+    slots_occupied: int = 0
+    """Those that were not seen idle lately, and their slots."""
+    faulty: int = 0
+    """Those that are stuck or unhealthy, and that this host could replace."""
+
+
+class Jobs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """How jobs are getting on; None where that is unknown. A change waits for the next heartbeat."""
+
+    done_per_minute: int | None = None
+    failed_per_minute: int | None = None
+    failed_per_hour: int | None = None
+    is_whole_queue: bool = False
+    """Whether the broker has counted those for all workers. Otherwise they are of this host's."""
+    oldest_seconds: int | None = None
+    """For how long the oldest job had waited at this row's answer of the queue."""
+
+
+class Replaced(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """What a host knows about the last faulty worker that any host has replaced."""
+
+    streak: int = 0
+    """How many were replaced in a row, if this host has replaced the last of them."""
+    successor_works: bool = False
+    successor_is_faulty: bool = False
+    """Both are about this host's workers that were created afterwards."""

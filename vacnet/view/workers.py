@@ -1,0 +1,122 @@
+"""What workers do: the rates of a target's jobs, and warnings of workers that are stuck or unhealthy."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+
+from vacnet.agent.agent import Agent
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.own_machine import OwnMachine
+from vacnet.api.conditions import REPLACED_SHOWN_SECONDS, TargetProblem
+from vacnet.api.workers import JobRates, WorkerState
+from vacnet.decide.target_status import TargetReport, TargetStatus
+from vacnet.gossip.worker_rows import Jobs
+from vacnet.quantities import plural
+
+_SOLO = re.compile(r"(-P\s*|--pool[=\s]+)solo\b")
+_WARNINGS: Mapping[WorkerState, tuple[str, str, str]] = {
+    WorkerState.STUCK: (
+        "workers.stuck",
+        "started no job for two minutes, although jobs are waiting",
+        (
+            "vacnet replaces one worker at a time, and waits longer if that does not help; check that they "
+            "read all of the target's queues, and read `vacnet logs {name}`"
+        ),
+    ),
+    WorkerState.UNHEALTHY: (
+        "workers.unhealthy",
+        "failed worker_health_command",
+        (
+            "vacnet replaces one worker at a time, and waits longer if that does not help; `vacnet machines "
+            "{name}` shows the command's output"
+        ),
+    ),
+    WorkerState.BLOCKED: (
+        "workers.blocked",
+        "started no job for two minutes, although jobs are waiting and tasks are reserved",
+        (
+            "a rate limit does that; otherwise read `vacnet logs {name}`, and replace the worker with "
+            "`vacnet stop {name} --reason stuck`"
+        ),
+    ),
+    WorkerState.SILENT: (
+        "workers.silent",
+        "sent no heartbeat to the broker for two minutes, and jobs are waiting",
+        (
+            "a job that blocks the whole worker does that; otherwise read `vacnet logs {name}`, and replace "
+            "the worker with `vacnet stop {name} --reason silent`"
+        ),
+    ),
+}
+
+
+def published_rates(target: ScheduledTarget, now: float) -> JobRates:
+    """Return the rates of one of this factory's targets."""
+    own = (
+        [TargetReport(target.claim.factory, live=True, keeps_tickets=True, row=target.row)]
+        if target.row
+        else []
+    )
+    return rates_of(target.status, [*own, *target.space.others()], now)
+
+
+def rates_of(status: TargetStatus, reports: Collection[TargetReport], now: float) -> JobRates:
+    """Add up the rows of all factories."""
+    live = [one.row for one in reports if one.live]
+    answered = (row for row in live if row.jobs and row.waiting_at is not None)
+    newest = max(answered, key=lambda row: row.waiting_at or 0.0, default=None)
+    oldest = None
+    if newest and newest.jobs and newest.jobs.oldest_seconds is not None and status.demand.waiting:
+        oldest = newest.jobs.oldest_seconds + max(0.0, now - (newest.waiting_at or now))
+    counted = [row.jobs for row in live if row.jobs and row.jobs.done_per_minute is not None]
+    if whole := [one for one in counted if one.is_whole_queue]:
+        return _rates([max(whole, key=lambda one: one.done_per_minute or 0)], oldest, is_partial=False)
+    is_partial = status.machines_silent > 0 or any(
+        row.proven_running and not (row.jobs and row.jobs.done_per_minute is not None) for row in live
+    )
+    return _rates(counted, oldest, is_partial=is_partial and bool(counted))
+
+
+def _rates(counted: Collection[Jobs], oldest_seconds: float | None, *, is_partial: bool) -> JobRates:
+    return JobRates(
+        done_per_minute=_total([one.done_per_minute for one in counted]),
+        failed_per_minute=_total([one.failed_per_minute for one in counted]),
+        failed_per_hour=_total([one.failed_per_hour for one in counted]),
+        is_partial=is_partial,
+        oldest_seconds=oldest_seconds,
+    )
+
+
+def _total(numbers: list[int | None]) -> int | None:
+    known = [one for one in numbers if one is not None]
+    return sum(known) if known else None
+
+
+def faulty_workers(agent: Agent, names: Mapping[str, str], now: float) -> Iterator[TargetProblem]:
+    """Yield the warnings about this host's workers, whose `names` are given by UUID."""
+    for name, target in agent.scheduler.targets.items():
+        suspects = [one for one in target.local.unfinished() if one.is_serving and _is_suspect(one)]
+        for state, (code, words, remedy) in _WARNINGS.items():
+            if found := [names.get(one.uuid, one.uuid) for one in suspects if one.activity.state is state]:
+                who = (
+                    f"{name}'s worker {found[0]} has"
+                    if len(found) == 1
+                    else f"{plural(len(found), 'worker')} of {name} have"
+                )
+                yield TargetProblem(code, f"{who} {words}", remedy.format(name=found[0]), target=name)
+        if not suspects and now < target.watch.replacements.own_at + REPLACED_SHOWN_SECONDS:
+            yield _replaced(target)
+
+
+def _is_suspect(machine: OwnMachine) -> bool:
+    activity, definition = machine.activity, machine.definition
+    if activity.state is WorkerState.SILENT and _SOLO.search(" ".join(definition.command)):
+        return False
+    return activity.is_overdue or activity.is_unhealthy
+
+
+def _replaced(target: ScheduledTarget) -> TargetProblem:
+    text = f"a worker of {target.name} was replaced, because it took no jobs or was unhealthy"
+    remedy = f"find the cause in `vacnet logs --target {target.name}`"
+    return TargetProblem("workers.replaced", text, remedy, target=target.name)
