@@ -15,7 +15,7 @@ from vacnet import problems
 from vacnet.accounting import report, sums
 from vacnet.api import answers, past_share, rollouts, rules, shortage, space, why
 from vacnet.api import history as api_history
-from vacnet.cli import accounting, config, gossip, key, logs, pipe
+from vacnet.cli import accounting, config, gossip, key, logs, pipe, target_logs
 from vacnet.cli import health as cli_health
 from vacnet.cli import peers as cli_peers
 from vacnet.cli.checks import support
@@ -50,6 +50,7 @@ SOURCES = (
     key,
     rotate,
     logs,
+    target_logs,
     gossip,
     pipe,
     support,
@@ -90,6 +91,7 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("events", "EventLine"),
     ("logs", "EventLine"),
     ("logs MACHINE", "LogLine"),
+    ("logs --target TARGET", "WorkerLine"),
     ("health", "HealthReport"),
     ("doctor", "Diagnosis"),
     ("support", "ArchiveMade"),

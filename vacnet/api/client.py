@@ -53,6 +53,7 @@ from vacnet.api.answers import (
     WakeState,
     WhyState,
 )
+from vacnet.api.output import Output, decode_output
 from vacnet.api.rollouts import RestartOrder, RestartState, SpaceRollout
 from vacnet.api.timeline import Timeline
 from vacnet.exits import Exit
@@ -212,17 +213,29 @@ class Client:
         patient = Client(self.socket_path, max(self.timeout_seconds, SPACE_ANSWER_SECONDS))
         return patient.ask(_with_query(path, {"waited": int(waited_seconds)}), None, SpaceRollout)
 
-    def log(self, machine: str, *, tail: int | None = None, follow: bool = False) -> Iterator[bytes]:
+    def log(
+        self, machine: str, *, tail: int | None = None, since: int = 0, follow: bool = False
+    ) -> Iterator[bytes]:
         """Yield the console log of a machine.
 
         Args:
             machine: its id or name, as shown by `vacnet machines`. If several had that name, the newest.
             tail: how many of the last lines. None means the whole log, and 0 only new output.
+            since: leave out output from before this time (Unix seconds). Older factories ignore it.
             follow: go on until the machine has ended or the caller stops.
         """
         path = f"/v1/machines/{quote(machine, safe='')}/log"
-        query = {"tail": tail or 0, "new": int(tail == 0), "follow": int(follow)}
-        return self.fetch(_with_query(path, query), endless=follow)
+        return self.fetch(_with_query(path, _log_query(tail, since, follow=follow)), endless=follow)
+
+    def output(
+        self, target: str, *, tail: int | None = None, since: int = 0, follow: bool = False
+    ) -> Iterator[Output]:
+        """Yield the output of all machines of a target; the options are those of `log`."""
+        path = f"/v1/targets/{quote(target, safe='')}/output"
+        try:
+            yield from decode_output(self.fetch(_with_query(path, _log_query(tail, since, follow=follow))))
+        except msgspec.MsgspecError as error:
+            raise _undecodable(error) from error
 
     def why(self, target: str) -> WhyState:
         """Return everything on which the decision about a target is based."""
@@ -346,6 +359,10 @@ def _joined(chunks: Iterator[bytes]) -> bytes:
     return bytes(body)
 
 
+def _log_query(tail: int | None, since: int, *, follow: bool) -> dict[str, int]:
+    return {"tail": tail or 0, "new": int(tail == 0), "since": since, "follow": int(follow)}
+
+
 def _with_query(path: str, query: dict[str, int]) -> str:
     given = {key: value for key, value in query.items() if value}
     return f"{path}?{urlencode(given)}" if given else path
@@ -362,11 +379,12 @@ def _decode(body: bytes, status: int, answer: type[_Answer]) -> _Answer:
             raise ClientError(problem, exit_code=EXIT_OF_STATUS.get(status, Exit.SOFTWARE))
         return msgspec.json.decode(body, type=answer)
     except msgspec.MsgspecError as error:
-        text, remedy = (
-            f"the response cannot be decoded ({error})",
-            "check that the socket belongs to a factory",
-        )
-        raise ClientError("control.bad-answer", text, remedy, exit_code=Exit.PROTOCOL) from error
+        raise _undecodable(error) from error
+
+
+def _undecodable(error: msgspec.MsgspecError) -> ClientError:
+    text, remedy = f"the response cannot be decoded ({error})", "check that the socket belongs to a factory"
+    return ClientError("control.bad-answer", text, remedy, exit_code=Exit.PROTOCOL)
 
 
 def _version_mismatch(schema: int) -> Problem:

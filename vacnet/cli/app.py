@@ -124,7 +124,10 @@ SECTIONS = {
             "List the workers on this host, on another host (--factory) or on all hosts (--space).",
         ),
         "factories": ("lists:factories", "List the hosts in the space, with their load and any problems."),
-        "logs": ("logs:logs", "Show a worker's output or, if no worker is given, the factory's events."),
+        "logs": (
+            "logs:logs",
+            "Show the output of a worker or of a target's workers, or else the factory's events.",
+        ),
     },
     "Maintenance": {
         "drain": (

@@ -23,6 +23,7 @@ from vacnet.cli.app import FACTORY, LOCAL, MACHINE, TARGET, FactoryOptions
 from vacnet.cli.hosts.reach import client_of
 from vacnet.cli.lists import REMOTE_ANSWER_SECONDS
 from vacnet.cli.orders import check_machine_name
+from vacnet.cli.target_logs import TOO_OLD, TargetLogs, for_terminal, lacks_target
 from vacnet.command_errors import CommandError, UsageError, suggest, suggest_similar
 from vacnet.console.machines import event_line
 from vacnet.console.model import clean, summarize_names
@@ -65,52 +66,89 @@ def logs(
     machine: Annotated[str | None, MACHINE] = None,
     /,
     *,
+    target: Annotated[str | None, TARGET] = None,
+    space: bool = False,
+    since: str = "",
     follow: Annotated[bool, Parameter(name=["--follow", "-f"])] = False,
     tail: Annotated[int | None, Parameter(validator=Number(gte=0))] = None,
     full: bool = False,
     factory: Annotated[str | None, FACTORY] = None,
     options: FactoryOptions = LOCAL,
-) -> None:
-    """Show a worker's output or, if no worker is given, the factory's events.
+) -> int:
+    """Show the output of a worker or of a target's workers, or else the factory's events.
 
-    If you run the command in a terminal and the worker is on another host, vacnet
-    finds that host and fetches the output using your own ssh login. In a script,
-    select the host with --factory. To filter events, use `vacnet events`.
+    For a target, each line begins with the name of its worker, and workers that have
+    ended are included. vacnet reads from other hosts using your own ssh login. With
+    --space, the exit code is 1 if the output of a host is missing.
+
+    In a terminal, vacnet finds a single worker on any host. In a script, select its
+    host with --factory. To filter events, use `vacnet events`.
+
+    Example: vacnet logs --target shop --space --since 1h | grep -A20 Traceback
 
     Example: vacnet logs vac01-03.example.org --tail 50 -f
 
     Args:
-        machine: Name or id, as listed by `vacnet machines`; a name selects the latest worker with that name.
-        follow: Keep showing new lines until the worker ends or you press Ctrl-C.
-        tail: Show only this many of the last lines or events.
+        machine: Name or id, as listed by `vacnet machines` (the latest worker with that name), or a target.
+        target: Show the output of all workers of this target.
+        space: Show the target's workers on all hosts, and not only on this host.
+        since: Show only what came after this time: 18:00, 2026-11-24T18:00, or 2h for two hours ago.
+        follow: Keep showing new lines until you press Ctrl-C, or a single worker ends.
+        tail: Show only this many of the last events, or of the last lines of each worker.
         full: Do not shorten long events.
         factory: Use the factory of another host, through your own ssh login.
         options: Whom to ask and how to print.
     """
+    _check_choice(machine, target, factory, space=space)
     if tail == 0 and not follow:
         raise UsageError(NOTHING_TO_SHOW)
-    if machine is None:
-        with client_of(factory, options, ("logs",)) as client:
-            found = select_events(
-                client, EventFilter(), EVENTS_SHOWN if tail is None else tail, follow=follow
-            )
-            _print_events(_explain_if_empty(found, lambda: NO_EVENTS), options, full=full)
-        return
-    check_machine_name(machine)
-    message = f"{machine} has written {'no new output' if tail == 0 else 'no output'}"
+    name = machine or target
+    if name is None:
+        events(since=since, follow=follow, tail=tail, full=full, factory=factory, options=options)
+        return Exit.OK
+    start = int(output.time_option("--since", since)) if since else 0
+    wanted = TargetLogs(target=name, since=max(0, start), tail=tail, follow=follow, options=options)
+    if space:
+        return wanted.show_space()
+    return wanted.show_host(factory) if target else _show_machine_or_target(name, wanted, factory)
 
-    def show(factory: str | None) -> None:
-        with client_of(factory, options, ("logs", machine)) as client:
-            chunks = client.log(machine, tail=tail, follow=follow)
-            _print_log(machine, _explain_if_empty(chunks, lambda: message), options)
 
+def _check_choice(machine: str | None, target: str | None, factory: str | None, *, space: bool) -> None:
+    if machine is not None:
+        check_machine_name(machine)
+    if target == "":
+        raise UsageError("usage.empty", "--target is empty", "`vacnet targets` lists the names")
+    if machine and target:
+        raise UsageError("usage.conflict", "give a worker or --target, not both")
+    if space and factory is not None:
+        raise UsageError("usage.conflict", "use --space or --factory, not both")
+    if space and not (machine or target):
+        raise UsageError("usage.needs-option", "--space needs --target", "`vacnet targets` lists the names")
+
+
+def _show_machine_or_target(name: str, wanted: TargetLogs, factory: str | None) -> int:
     try:
-        show(factory)
+        return _show_machine(name, wanted, factory)
     except ClientError as error:
-        # A script never starts ssh without saying so.
-        if factory is not None or error.problem.code not in NOT_HERE or not sys.stdout.isatty():
+        if error.problem.code not in NOT_HERE:
             raise
-        show(_factory_with(machine, error, options))
+        not_here = error
+    try:
+        return wanted.show_host(factory)
+    except ClientError as error:
+        if not lacks_target(error) and error.problem != TOO_OLD:
+            raise
+    if factory is not None or not sys.stdout.isatty():  # a script never starts ssh without saying so
+        raise not_here
+    return _show_machine(name, wanted, _factory_with(name, not_here, wanted.options))
+
+
+def _show_machine(machine: str, wanted: TargetLogs, factory: str | None) -> int:
+    message = f"{machine} has written {'no new output' if wanted.tail == 0 or wanted.since else 'no output'}"
+    with client_of(factory, wanted.options, ("logs", machine)) as client:
+        chunks = client.log(machine, tail=wanted.tail, since=wanted.since, follow=wanted.follow)
+        _print_log(machine, _explain_if_empty(chunks, lambda: message), wanted.options)
+    return Exit.OK
 
 
 def _factory_with(machine: str, not_here: ClientError, options: FactoryOptions) -> str:
@@ -145,7 +183,7 @@ def _print_log(machine: str, chunks: Iterator[bytes], options: FactoryOptions) -
             output.print_json(LogLine(machine=machine, line=line))
     elif sys.stdout.isatty():
         for line in _lines(chunks):
-            print(clean(line.rstrip("\r").expandtabs()))
+            print(for_terminal(line))
     else:
         for chunk in chunks:
             sys.stdout.buffer.write(chunk)

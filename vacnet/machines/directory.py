@@ -335,9 +335,9 @@ def shows_proof(spec: Spec) -> bool:
 
 
 # --- the console log ------------------------------------------------------------------------------
-# A machine appends to the file directly, so that its output does not depend on the factory. When the log has
-# grown too long, the factory replaces the middle by a line that says how much is missing. Anything written
-# during that moment may be lost.
+# A virtual machine appends to the file directly, so that its output does not depend on the factory. When the
+# log has grown too long, the factory replaces the middle by a line that says how much is missing. Anything
+# written during that moment may be lost. Other machines' logs never grow that long (`drivers.log_file`).
 
 LOG_BYTES_MAX = 10 << 20
 LOG_HEAD_BYTES = 1 << 20

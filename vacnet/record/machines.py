@@ -10,13 +10,23 @@ The queries of a starting or running factory must not read all machines; `test_l
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
 from vacnet.api.history import TallyState
 from vacnet.record.accounting import account
-from vacnet.record.rows import ENDED, Column, Count, Finish, LastEnd, MachineRecord, RecordError, rows_as
+from vacnet.record.rows import (
+    ENDED,
+    Column,
+    Count,
+    Finish,
+    LastEnd,
+    MachineRecord,
+    NamedMachine,
+    RecordError,
+    rows_as,
+)
 from vacnet.record.schema import TALLIED
 from vacnet.record.state import save_text, text
 
@@ -183,6 +193,51 @@ def ended_after(
 def accounted(connection: sqlite3.Connection, machine_id: str) -> bool:
     """Return whether a machine ran and has ended, even if it was forgotten."""
     return connection.execute("SELECT 1 FROM accounting WHERE id = ?", (machine_id,)).fetchone() is not None
+
+
+# --- machines whose logs are read -------------------------------------------------------------------
+# An empty target means all.
+
+_NAMED = f"SELECT {', '.join(NamedMachine.__struct_fields__)} FROM machines"  # noqa: S608 (our own names)
+_LAST_STARTED = """SELECT coalesce(max(serial), 0) FROM (
+    SELECT serial FROM machines WHERE serial > 0 AND started_wall IS NOT NULL ORDER BY serial DESC LIMIT 1)"""
+_NOT_OVER = f"""serial IN (
+    SELECT serial FROM machines WHERE serial > ({_LAST_STARTED})
+    UNION ALL SELECT serial FROM machines WHERE state <> '{ENDED}'
+    UNION ALL SELECT serial FROM machines WHERE state = '{ENDED}' AND ended_wall >= ?)"""  # noqa: S608
+
+
+def machines_since(
+    connection: sqlite3.Connection, target: str, wall: float
+) -> tuple[int, list[NamedMachine]]:
+    """Like `machines_after`, and also return all machines that had not ended before a time."""
+    return _named(connection, target, _NOT_OVER, wall)
+
+
+def machines_after(
+    connection: sqlite3.Connection, target: str, serial: int
+) -> tuple[int, list[NamedMachine]]:
+    """Return the serial for the next call, and the machines after this serial, oldest first.
+
+    A machine that never starts may be forgotten, and its serial used again. So machines are returned again
+    until they or later ones have started.
+    """
+    return _named(connection, target, "serial > ?", serial)
+
+
+def named_machines(connection: sqlite3.Connection, ids: Iterable[str]) -> list[NamedMachine]:
+    """Return those of these machines that have not been forgotten."""
+    return [row for one in ids for row in _named(connection, "", "id = ?", one)[1]]
+
+
+def _named(
+    connection: sqlite3.Connection, target: str, where: str, value: Column
+) -> tuple[int, list[NamedMachine]]:
+    (serial,) = connection.execute(_LAST_STARTED).fetchone()
+    rows = connection.execute(
+        f"{_NAMED} WHERE {where} AND ? IN ('', target) ORDER BY serial", (value, target)
+    )
+    return serial, rows_as(NamedMachine, rows)
 
 
 # --- counts since the record began ------------------------------------------------------------------

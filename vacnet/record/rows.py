@@ -103,6 +103,17 @@ class MachineRecord(msgspec.Struct, frozen=True, kw_only=True):
         return max(0.0, (self.ended_wall or 0.0) - self.started_wall) if self.started_wall else 0.0
 
 
+class NamedMachine(msgspec.Struct, frozen=True, kw_only=True):
+    """The few columns of a machine that are needed to find its log, and to say whose it is."""
+
+    id: str
+    name: str
+    target: str
+    kind: str
+    started_wall: float | None
+    ended_wall: float | None
+
+
 class Finish(msgspec.Struct, frozen=True, kw_only=True):
     """How a machine ended: the columns that are written in one transaction with its end."""
 

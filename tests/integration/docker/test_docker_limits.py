@@ -11,7 +11,7 @@ from tests.support.busy_machine import FOUR_BUSY, assert_that_three_threads_are_
 from tools.engine import import_tiny_image
 from vacnet.drivers.docker.monitor import cgroups_of
 from vacnet.drivers.process import processes
-from vacnet.machines import directory
+from vacnet.factory.control.console_log import LogReader, Place
 
 pytestmark = pytest.mark.engine("docker")
 
@@ -80,9 +80,9 @@ async def test_a_flood_of_output_is_bounded_and_keeps_its_beginning_and_its_end(
     await driver.start(spec)
     seen = await site.ended(driver, spec.id)
     await driver.remove(spec.id)
-    said = (spec.directory / "console.log").read_bytes()
+    said = b"".join(LogReader(spec.directory / "console.log", Place()).new())
     assert seen.exit_code == 6
-    assert len(said) <= directory.LOG_BYTES_MAX
+    assert len(said) <= 13 * MIB
     assert said.startswith(b"first words\n")
     assert said.endswith(b"\nlast words\n")
     assert b"output is missing here, because the engine deleted it" in said

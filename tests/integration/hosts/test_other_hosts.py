@@ -71,6 +71,13 @@ def test_the_log_of_another_host_comes_with_factory_and_on_a_terminal_by_itself(
     assert first.run("vacnet", "logs", machine["name"]).returncode == 66
 
 
+def test_the_output_of_a_target_comes_from_all_hosts(site):
+    done = site.hosts[0].run("vacnet", "logs", "--target", "work", "--space", "--since", "1h")
+    assert (done.returncode, done.stderr) == (0, "")
+    for one in running(site).values():
+        assert f"{one['name'].removesuffix('.example.org')} | at work for {one['uuid']}\n" in done.stdout
+
+
 def test_a_followed_log_leaves_nothing_behind_on_the_other_host(site):
     first, third, machine = site.hosts[0], site.hosts[2], running(site)["wn03.example.org"]
     command = first.command("sh", "-c", f"echo $$; exec setsid vacnet logs {machine['id']} -f --factory wn03")

@@ -16,8 +16,9 @@ from tests.integration.process.process_site import (
     with_argument,
 )
 from tests.support.busy_machine import FOUR_BUSY, assert_that_three_threads_are_excess
-from vacnet.drivers.process import console_log, processes, system_calls
+from vacnet.drivers.process import processes, system_calls
 from vacnet.drivers.process.prepare import NICENESS
+from vacnet.factory.control.console_log import MISSING, LogReader, Place
 
 CLONE_FS, CLONE_NEWNS = 0x200, 0x20000
 NICENESS_MAX = 19
@@ -88,12 +89,12 @@ async def test_a_flood_of_output_is_bounded_and_keeps_its_beginning_and_its_end(
     flood = "head -c 60000000 /dev/zero | tr '\\0' x"
     spec = site.spec(f"echo first words; {flood}; echo; echo last words; exit 6")
     status = await site.run(spec)
-    said = (spec.directory / "console.log").read_bytes()
+    said = b"".join(LogReader(spec.directory / "console.log", Place()).new())
     assert status.exit_code == 6
-    assert 6 * MIB < len(said) <= console_log.BYTES_MAX
+    assert 8 * MIB < len(said) <= 13 * MIB
     assert said.startswith(b"first words\nxxx")
     assert said.endswith(b"xxx\nlast words\n")
-    assert console_log.NOTE in said
+    assert MISSING in said
 
 
 async def test_output_goes_on_being_taken_while_no_factory_lives(site):

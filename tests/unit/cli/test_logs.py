@@ -1,19 +1,22 @@
-"""`vacnet events`: each filter alone and together, and following."""
+"""`vacnet events`: each filter alone and together, and following. What `vacnet logs` refuses."""
 
 import os
 import signal
 import subprocess
 import sys
 
+import msgspec
 import pytest
 
 from tests import wording
 from tests.support import past, scenes
 from tests.support.canned_factory import answering
 from tests.unit.cli.conftest import PROGRAM, ROOT
-from vacnet.api.answers import Events
+from vacnet.api.answers import ErrorAnswer, Events
+from vacnet.api.output import Output
 from vacnet.cli.logs import EventFilter, select_events
 from vacnet.exits import Exit
+from vacnet.problems import Problem
 
 HAPPENED = {
     1: past.event(1, 7200, "machine.started", machine="vac01-03", id="17_a_03", target="a"),
@@ -123,3 +126,33 @@ def test_following_shows_what_was_and_goes_on_until_ctrl_c(short_path):
             assert b"! factory.silent" in following.stdout.readline()
             following.send_signal(signal.SIGINT)
             assert following.wait(30) == Exit.INTERRUPTED
+
+
+@pytest.mark.parametrize(
+    "words",
+    [("--space",), ("--target", ""), ("m", "--target", "a"), ("a", "--space", "--factory", "b")],
+    ids=" ".join,
+)
+def test_logs_refuses_options_that_do_not_go_together(vacnet, daemon, words):
+    done = vacnet("logs", *words, socket=daemon)
+    assert (done.returncode, done.stdout) == (Exit.WRONG_USE, "")
+    wording.check(done.stderr)
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [ErrorAnswer(error="", problem=Problem("request.unknown-path", "")), b"[]\n", b"x" * 300_000],
+    ids=["older release", "nonsense", "endless line"],
+)
+def test_a_factory_that_cannot_send_a_targets_output_is_reported(vacnet, short_path, answer):
+    with answering(short_path / "control.sock", {"/v1/targets/a/output": answer}) as socket:
+        done = vacnet("logs", "--target", "a", socket=socket)
+    assert (done.returncode, done.stdout) == (Exit.PROTOCOL, "")
+    wording.check(done.stderr)
+
+
+def test_a_workers_output_cannot_control_the_terminal(vacnet, short_path, monkeypatch):
+    sent = msgspec.json.encode(Output(factory="f.org", machine="m\x07.org", lines=b"\x1b[2J\xff\r\n")) + b"\n"
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    with answering(short_path / "control.sock", {"/v1/targets/a/output": sent}) as socket:
+        assert vacnet("logs", "--target", "a", socket=socket).stdout == "m\\x07 | \\x1b[2J\\xff\n"

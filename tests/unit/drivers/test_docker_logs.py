@@ -2,13 +2,18 @@
 
 import struct
 from datetime import UTC, datetime
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from vacnet.drivers import log_file
 from vacnet.drivers.docker.api import split_frames
-from vacnet.drivers.docker.logs import ALL, NOTE, Position, format_since, new_output, split_entry
+from vacnet.drivers.docker.logs import ALL, NOTE, ConsoleLogs, Position, format_since, new_output, split_entry
+from vacnet.drivers.docker.status import Container
+from vacnet.factory.control.console_log import LogReader, Selection
 
 BASE = 1_769_860_800 * 10**9
 
@@ -83,3 +88,35 @@ def test_frames_are_found_however_the_stream_is_cut(frames, size):
     stream = b"".join(struct.pack(">BxxxL", 1, len(frame)) + frame for frame in frames)
     pieces = [stream[at : at + size] for at in range(0, len(stream), size)]
     assert list(split_frames(pieces)) == frames
+
+
+def copy(machines, frames):
+    """Copy as a factory does that has just started."""
+    api = SimpleNamespace(log_frames=lambda _id, since: frames(int(since.replace(".", ""))))
+    ConsoleLogs(machines).copy(api, Container(id="c", machine_id="m", status="running"))
+
+
+def copied(machines, **wanted):
+    log = machines / "m/console.log"
+    return b"".join(LogReader(log, Selection(**wanted).start_in(log)).new())
+
+
+def test_the_copy_has_the_engines_times_and_goes_on_after_any_restart(tmp_path, monkeypatch):
+    monkeypatch.setattr(log_file, "FILE_BYTES", 100)
+    (tmp_path / "m").mkdir()
+    log = [(BASE + number * 10**10, b"line %d\n" % number) for number in range(12)]
+    for count in (2, *range(5, 13)):
+        copy(tmp_path, partial(engine_gives, log[:count]))
+    assert copied(tmp_path) == b"".join(line for _, line in log)
+    assert copied(tmp_path, since=BASE // 10**9 + 25).startswith(b"line 3\n")
+
+
+def test_output_is_kept_if_the_engine_stops_in_the_middle_of_its_answer(tmp_path):
+    def frames(_since):
+        yield entry(BASE, b"a\n")
+        raise TimeoutError
+
+    (tmp_path / "m").mkdir()
+    with pytest.raises(TimeoutError):
+        copy(tmp_path, frames)
+    assert copied(tmp_path) == b"a\n"

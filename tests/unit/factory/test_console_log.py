@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import os
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vacnet.drivers.process.console_log import Console as ProcessConsole
 from vacnet.factory.control import console_log
-from vacnet.factory.control.console_log import LogReader, console_pieces, without_screen_codes
+from vacnet.factory.control.console_log import (
+    LogReader,
+    Place,
+    Selection,
+    console_pieces,
+    without_screen_codes,
+)
 from vacnet.machines import directory
 
 
@@ -21,7 +25,9 @@ def _ended():
 
 
 async def _all(log, tail=None):
-    return b"".join([piece async for piece in console_pieces(log, tail, follow=False, ended=_ended)])
+    return b"".join(
+        [piece async for piece in console_pieces(log, Selection(tail=tail), follow=False, ended=_ended)]
+    )
 
 
 async def test_a_log_larger_than_a_piece_comes_whole(tmp_path):
@@ -60,7 +66,7 @@ async def test_following_a_log_yields_new_output_until_the_machine_ends(tmp_path
     def ended():
         return gone.is_set()
 
-    following = console_pieces(log, None, follow=True, ended=ended)
+    following = console_pieces(log, Selection(), follow=True, ended=ended)
     assert await anext(following) == b"first "
     log.write_bytes(b"first second")
     assert await anext(following) == b"second"
@@ -70,39 +76,18 @@ async def test_following_a_log_yields_new_output_until_the_machine_ends(tmp_path
     assert [piece async for piece in following] == []
 
 
-def _cut(log):
-    directory.trim_log(log)
-
-
-def _cut_by_a_process(log):
-    """As the keeper of a process does, when what it said last has no room."""
-    source, said = os.pipe()
-    writer = ProcessConsole(source, str(log))
-    os.write(said, b"the last straw\n")
-    os.close(said)
-    writer.drain()
-
-
 @functools.cache
 def _lines():
-    """Return a straw less than a process's log may have, or more than the others by one more line."""
     return b"".join(b"line %d\n" % number for number in range(960_000))
 
 
 @pytest.mark.medium
 @pytest.mark.parametrize("tail", [0, 10])
-@pytest.mark.parametrize(
-    ("cut", "over", "expected"),
-    [(_cut, 1, b""), (_cut_by_a_process, 0, b"the last straw\n")],
-    ids=["from outside", "by its keeper"],
-)
-async def test_following_a_log_survives_the_removal_of_its_middle(
-    tmp_path, monkeypatch, cut, over, expected, tail
-):
+async def test_following_a_log_survives_the_removal_of_its_middle(tmp_path, monkeypatch, tail):
     monkeypatch.setattr(console_log, "POLL_SECONDS", 0.0)
     log = tmp_path / "console.log"
-    log.write_bytes(_lines()[-directory.LOG_BYTES_MAX - over :])
-    looks = iter((lambda: None, lambda: cut(log), lambda: _add(log, b"one new line\n")))
+    log.write_bytes(_lines()[-directory.LOG_BYTES_MAX - 1 :])
+    looks = iter((lambda: None, lambda: directory.trim_log(log), lambda: _add(log, b"one new line\n")))
 
     def ended():
         do = next(looks, None)
@@ -110,10 +95,12 @@ async def test_following_a_log_survives_the_removal_of_its_middle(
             do()
         return do is None
 
-    sent = b"".join([piece async for piece in console_pieces(log, tail, follow=True, ended=ended)])
+    sent = b"".join(
+        [piece async for piece in console_pieces(log, Selection(tail=tail), follow=True, ended=ended)]
+    )
     assert log.stat().st_size < directory.LOG_BYTES_MAX // 2 + directory.LOG_HEAD_BYTES
     old = b"".join(_lines().splitlines(keepends=True)[-tail:]) if tail else b""
-    assert sent == old + expected + b"one new line\n"
+    assert sent == old + b"one new line\n"
 
 
 def _add(log, words):
@@ -124,7 +111,7 @@ def _add(log, words):
 async def test_a_reader_inside_the_removed_part_gets_the_line_that_replaces_it(tmp_path):
     log = tmp_path / "console.log"
     log.write_bytes(b"head\nbody\n")
-    place = LogReader(log, 0)
+    place = LogReader(log, Place())
     assert b"".join(place.new()) == b"head\nbody\n"
     log.write_bytes(b"head\n\n[vacnet: 9 bytes left out here]\ntail\n")
     assert b"".join(place.new()) == b"\n[vacnet: 9 bytes left out here]\ntail\n"

@@ -109,7 +109,7 @@ class Canned:
     async def past(self, at, step):
         return PastState(factory="f", time=1.0, first=at, made=float(step))
 
-    async def log(self, machine, tail, *, follow):
+    async def log(self, machine, wanted, *, follow):
         if machine == "quiet":
             yield b""
             await asyncio.Event().wait()
@@ -120,7 +120,7 @@ class Canned:
             return
         if machine != "m/1":
             raise RefusedError(404, "machine.unknown", f"no machine {machine}")
-        yield f"tail={tail} ".encode()
+        yield f"tail={wanted.tail} ".encode()
         yield f"follow={follow}".encode()
 
     async def recording(self, seconds):

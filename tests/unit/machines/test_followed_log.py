@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 from tests.unit.machines.toy_engine import ToyRuntime
 from vacnet.factory.control.answers import FactoryAnswers
+from vacnet.factory.control.console_log import Selection
 from vacnet.machines.spec import CONSOLE
 
 
@@ -26,7 +27,7 @@ async def test_a_followed_log_has_the_lines_that_are_copied_when_the_machine_is_
 
         settings = SimpleNamespace(state_directory=harness.state)
         factory = SimpleNamespace(record=harness.record, manager=manager, settings=lambda: settings)
-        pieces = FactoryAnswers.log(factory, machine_id, None, follow=True)
+        pieces = FactoryAnswers.log(factory, machine_id, Selection(), follow=True)
         assert [await anext(pieces), await anext(pieces)] == [b"", b"first\n"]
         may_remove.set()
         assert [piece async for piece in pieces] == [b"last\n"]

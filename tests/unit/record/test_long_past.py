@@ -23,6 +23,8 @@ STEPS = {
     "the newest id": machines.newest_id,
     "the unfinished": lambda c: machines.select(c, unfinished=True),
     "under a window": lambda c: machines.machines_in_window(c, "mandelbrot", 3, "node2.example.org"),
+    "a target's since a time": lambda c: machines.machines_since(c, "mandelbrot", 1.0),
+    "a target's new ones": lambda c: machines.machines_after(c, "mandelbrot", 1),
     "the next to expire": lambda c: machines.ended_after(c, 0.0, 0, 9),
     "those that ended last": lambda c: machines.recent(c, 9),
     "the last ends of targets": lambda c: machines.last_ends(c, 9),

@@ -2,13 +2,12 @@
 
 A container writes its output to the engine and not to us, so it never has to wait for the factory, and the
 output is kept while the factory is down. We copy new output every few seconds, and once more before the
-container is removed, so `vacnet logs` always finds a single file. If we attached to containers instead, a
+container is removed, so `vacnet logs` always finds a log there. If we attached to containers instead, a
 slow factory would block them. If we followed each log, every machine would need its own thread and stream.
 
 The modification time of the copy is set to the time of its last log entry. So after a restart we know where
 to continue. Nothing is lost or copied twice, except for entries with exactly the same time. The size of the
-copy is limited as in `machines.directory`, which keeps its beginning and end. If the engine deleted output
-before we copied it, the copy says so (`NOTE`).
+copy is limited by `LogFile`. If the engine deleted output before we copied it, the copy says so (`NOTE`).
 """
 
 from __future__ import annotations
@@ -18,6 +17,7 @@ import re
 import threading
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import closing, suppress
 from datetime import datetime
 from functools import lru_cache
 from pathlib import Path
@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from vacnet.drivers.docker.status import Container
-from vacnet.machines import directory
+from vacnet.drivers.log_file import LogFile, file_numbers, renamed_path
 from vacnet.machines.spec import CONSOLE
 from vacnet.paths import is_dir
 from vacnet.problems import ProblemError
@@ -47,8 +47,6 @@ NOTE = b"\n[vacnet: output is missing here, because the engine deleted it before
 _TIME = re.compile(rb"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d) ")
 """A time in RFC 3339 format. Docker uses UTC, and Podman the host's time zone."""
 _UNSEEN = (0, 0)
-_FULL_BYTES = directory.LOG_BYTES_MAX - 2 * PIECE_BYTES
-"""Leaves room for a piece, which is less than twice `PIECE_BYTES`, because an entry has at most 16 KiB."""
 
 
 class CopyError(ProblemError):
@@ -107,9 +105,9 @@ class ConsoleLogs:
         with position.busy:  # an earlier copy may still be running after its caller gave up
             if is_dir(home):
                 frames = api.log_frames(container.id, format_since(position.at))
-                for piece in _combine_output(new_output(frames, position)):
+                for piece, at in _combine_output(new_output(frames, position), position):
                     try:
-                        _append(home / CONSOLE, piece, position.at)
+                        _append(home / CONSOLE, piece, at)
                     except OSError as error:
                         raise CopyError(disk_problem(error)) from error
 
@@ -118,12 +116,20 @@ class ConsoleLogs:
 
     def _position(self, container: Container) -> Position:
         if container.machine_id not in self._positions:
-            try:
-                at = (self._machines / container.machine_id / CONSOLE).lstat().st_mtime_ns
-            except OSError:
-                at = 0
+            at = _time_of_copy(self._machines / container.machine_id / CONSOLE)
             self._positions[container.machine_id] = Position(at, ALL if at else 0)
         return self._positions[container.machine_id]
+
+
+def _time_of_copy(log: Path) -> int:
+    """Return the time of the last copied entry, or 0. The newest file is empty just after it was begun."""
+    with suppress(OSError):
+        renamed = (Path(renamed_path(str(log), number)) for number in file_numbers(str(log))[-2:-1])
+        for path in (log, *renamed):
+            with suppress(FileNotFoundError):
+                if (found := path.lstat()).st_size:
+                    return found.st_mtime_ns
+    return 0
 
 
 def _file_state(log_path: str) -> tuple[int, int]:
@@ -173,26 +179,25 @@ def new_output(frames: Iterable[bytes], position: Position) -> Iterator[bytes]:
         yield output
 
 
-def _combine_output(output: Iterable[bytes]) -> Iterator[bytes]:
-    """Combine output into larger pieces."""
-    buffer = bytearray()
-    for entry in output:
-        buffer += entry
-        if len(buffer) >= PIECE_BYTES:
-            yield bytes(buffer)
-            buffer.clear()
+def _combine_output(output: Iterable[bytes], position: Position) -> Iterator[tuple[bytes, int]]:
+    """Combine the output of each second into larger pieces, and yield each with the time of its end."""
+    buffer, at = bytearray(), position.at
+    try:
+        for entry in output:
+            if buffer and (len(buffer) >= PIECE_BYTES or position.at // 10**9 != at // 10**9):
+                yield bytes(buffer), at
+                buffer.clear()
+            buffer += entry
+            at = position.at
+    except Exception:
+        if buffer:  # the position is already behind it
+            yield bytes(buffer), at
+        raise
     if buffer:
-        yield bytes(buffer)
+        yield bytes(buffer), at
 
 
 def _append(path: Path, piece: bytes, stamp: int) -> None:
-    """Append to a copy within its size limit, and set its modification time to `stamp`."""
-    if directory.is_log_too_long(path, _FULL_BYTES):
-        directory.trim_log(path, _FULL_BYTES)
-    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC
-    descriptor = os.open(path, flags, 0o640)
-    try:
-        os.write(descriptor, piece)
-        os.utime(descriptor, ns=(stamp, stamp))
-    finally:
-        os.close(descriptor)
+    """Append to a copy, and set its modification time to `stamp`."""
+    with closing(LogFile(str(path))) as log:
+        log.write(piece, stamp)

@@ -51,7 +51,8 @@ from vacnet.config.site import Settings
 from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
 from vacnet.factory.accounting_export import accounting_owner
-from vacnet.factory.control.console_log import console_pieces, without_screen_codes
+from vacnet.factory.control.console_log import Selection, console_pieces, without_screen_codes
+from vacnet.factory.control.machine_logs import MachineLogs, output_stream
 from vacnet.factory.control.orders import owning_factory, unknown_machine
 from vacnet.factory.health.conditions import DROPPED_SECONDS, conditions
 from vacnet.factory.health.warnings import Warnings
@@ -303,8 +304,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             held=restart_values(settings),
         )
 
-    async def log(self, machine: str, tail: int | None, *, follow: bool) -> AsyncGenerator[bytes]:
-        """Yield the last `tail` lines of a machine's console log, or all of it if `tail` is None.
+    async def log(self, machine: str, wanted: Selection, *, follow: bool) -> AsyncGenerator[bytes]:
+        """Yield a part of a machine's console log.
 
         The first piece is empty and comes at once, because the machine may write nothing for a long time.
         """
@@ -325,8 +326,19 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
                 "(see machines_dir_days), or sooner if the disk is nearly full",
             )
         yield b""
-        pieces = console_pieces(log, tail, follow=follow, ended=ended)
+        pieces = console_pieces(log, wanted, follow=follow, ended=ended)
         async with aclosing(without_screen_codes(pieces) if row.kind == "VM" else pieces) as found:
+            async for piece in found:
+                yield piece
+
+    async def output(self, target: str, wanted: Selection, *, follow: bool) -> AsyncGenerator[bytes]:
+        """Yield the output of a target's machines, also if the target has been removed since."""
+        settings = self.settings()
+        machines = Path(settings.state_directory, "machines")
+        logs = MachineLogs(self.record, machines, self.manager.is_finished, target)
+        if not await logs.begin(wanted) and target not in self.agent.scheduler.targets:
+            raise RefusedError(HTTPStatus.NOT_FOUND, self.targets.why_missing(target))
+        async with aclosing(output_stream(logs, settings.factory.name, follow=follow)) as found:
             async for piece in found:
                 yield piece
 

@@ -37,6 +37,7 @@ from vacnet.api.answers import (
 from vacnet.api.rollouts import RestartOrder
 from vacnet.api.timeline import POINTS_MAX
 from vacnet.factory.control.answers import FactoryAnswers
+from vacnet.factory.control.console_log import Selection
 from vacnet.factory.control.orders import AdminOrders
 from vacnet.factory.host import tick
 from vacnet.factory.logs import log_failure
@@ -137,6 +138,7 @@ class ControlServer:
         for path, answer in self._posts().items():
             application.router.add_post(path, _json(answer))
         application.router.add_get("/v1/machines/{machine}/log", self._log)
+        application.router.add_get("/v1/targets/{target}/output", self._output)
         application.router.add_get("/v1/recording", self._recording)
         return application
 
@@ -247,9 +249,13 @@ class ControlServer:
 
     async def _log(self, request: web.Request) -> web.StreamResponse:
         follow = bool(_number(request, "follow", 0, 1))
-        tail = 0 if _number(request, "new", 0, 1) else _number(request, "tail", 0, TAIL_MAX) or None
-        log = self._answers.log(request.match_info["machine"], tail, follow=follow)
+        log = self._answers.log(request.match_info["machine"], _selection(request), follow=follow)
         return await self._stream(request, log)
+
+    async def _output(self, request: web.Request) -> web.StreamResponse:
+        follow = bool(_number(request, "follow", 0, 1))
+        output = self._answers.output(request.match_info["target"], _selection(request), follow=follow)
+        return await self._stream(request, output)
 
     async def _recording(self, request: web.Request) -> web.StreamResponse:
         seconds = _number(request, "seconds", 0, SECONDS_MAX)
@@ -344,6 +350,11 @@ def _client_user(request: web.Request, named: str) -> str:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
         return f"uid {uid}"
+
+
+def _selection(request: web.Request) -> Selection:
+    tail = 0 if _number(request, "new", 0, 1) else _number(request, "tail", 0, TAIL_MAX) or None
+    return Selection(tail=tail, since=_number(request, "since", 0, 1 << 40))
 
 
 def _period(request: web.Request) -> tuple[int, int]:

@@ -90,7 +90,7 @@ class Service:
 
     def _explain(self, what: str) -> str:
         self.log.copy()
-        lines = os.pread(self.log.file, self.log.size, 0).decode(errors="replace").splitlines()
+        lines = self.log.newest().decode(errors="replace").splitlines()
         said = [line for line in lines if line and not any(word in line for word in _ROUTINE)]
         last = " ".join(said[-_LAST_LINES:])[-_LAST_CHARACTERS:]
         return f"{self.name} {what}{': ' if last else ''}{last}; see {self._path}"
