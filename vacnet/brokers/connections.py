@@ -11,7 +11,7 @@ import socket
 import ssl
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import SupportsIndex
+from typing import SupportsIndex, cast
 
 from vacnet.config.queue import Server
 from vacnet.config.text import resolver_problem
@@ -105,6 +105,12 @@ class Link:
     def renew_limit(self) -> None:
         if self._streams:
             self._streams[0].bytes_left = BYTES_MAX
+
+    def set_reading(self, *, is_on: bool) -> None:
+        """While it is off, what the server sends waits in the socket."""
+        if self._streams:
+            transport = cast("asyncio.Transport", self._streams[1].transport)
+            (transport.resume_reading if is_on else transport.pause_reading)()
 
     def abort(self) -> None:
         """Close the socket at once; TLS would wait for the server."""

@@ -31,6 +31,29 @@ class _Expansion(msgspec.Struct, frozen=True):
     at: float
 
 
+class QueueVariables:
+    """Fills in the variables of one target's `queue`."""
+
+    def __init__(self) -> None:
+        self._files = HangSafeReader(TIMEOUT_SECONDS)
+        self._last: _Expansion | None = None
+
+    async def expanded(self, target: Target, queue: Queue) -> Queue:
+        """An edit of the variables' file changes the revision of a target that has one."""
+        last, now = self._last, time.monotonic()
+        if last and last.target is target and target.revision and now < last.at + REREAD_SECONDS:
+            return last.queue
+        if queue.has_variables and target.environment_file:
+            queue = queue.expanded(await self._files.run("environment_file", partial(read_variables, target)))
+        elif queue.has_variables:
+            queue = queue.expanded(read_variables(target))
+        self._last = _Expansion(target, queue, now)
+        return queue
+
+    def forget(self) -> None:
+        self._last = None
+
+
 class QueueCounter:
     """Asks the `queue` of one target, never twice at the same time."""
 
@@ -38,8 +61,7 @@ class QueueCounter:
         """Unless the last poll has counted waiting jobs, `on_change` is called once if the next one may."""
         self._on_change = on_change
         self._lock = asyncio.Lock()
-        self._files = HangSafeReader(TIMEOUT_SECONDS)
-        self._expansion: _Expansion | None = None
+        self._variables = QueueVariables()
         self.failover: Failover | None = None
         self._awaits_job = False
         self._may_have_new_job = False
@@ -55,7 +77,8 @@ class QueueCounter:
         async with self._lock:
             self._awaits_job = self._may_have_new_job = False
             try:
-                count = await self._count(await self._expanded(target, queue), ca_file, may_share=may_share)
+                queue = await self._variables.expanded(target, queue)
+                count = await self._count(queue, ca_file, may_share=may_share)
             except RefusedError as error:
                 problem = invalid(error)
             except ProblemError as error:
@@ -65,7 +88,8 @@ class QueueCounter:
                 asyncio.get_running_loop().call_soon(self._announce)  # once the caller has used the answer
                 running = count.running and _in_range(count.running)
                 return Count(_in_range(count.waiting), running, count.has_moved)
-            self._awaits_job, self._expansion = True, None
+            self._awaits_job = True
+            self._variables.forget()
         raise UnavailableError(problem.about(f"no job count from the {queue.kind} queue"))
 
     def problems(self) -> list[Problem]:
@@ -77,18 +101,6 @@ class QueueCounter:
         failover, self.failover, self._awaits_job = self.failover, None, False
         if failover:
             await failover.close()
-
-    async def _expanded(self, target: Target, queue: Queue) -> Queue:
-        """Fill in the variables. An edit of their file changes the revision of a target that has one."""
-        last, now = self._expansion, time.monotonic()
-        if last and last.target is target and target.revision and now < last.at + REREAD_SECONDS:
-            return last.queue
-        if queue.has_variables and target.environment_file:
-            queue = queue.expanded(await self._files.run("environment_file", partial(read_variables, target)))
-        elif queue.has_variables:
-            queue = queue.expanded(read_variables(target))
-        self._expansion = _Expansion(target, queue, now)
-        return queue
 
     async def _count(self, queue: Queue, ca_file: str, *, may_share: bool) -> Count:
         if self.failover is None or (self.failover.queue, self.failover.ca_file) != (queue, ca_file):

@@ -73,6 +73,12 @@ def first_error(replies: list[Any]) -> exceptions.ResponseError | None:
     return next((one for one in replies if isinstance(one, exceptions.ResponseError)), None)
 
 
+def scored(reply: list[Any]) -> dict[bytes, float]:
+    """Return the members of a sorted set with their scores. Before Redis 6 they do not come in pairs."""
+    pairs = reply if reply and isinstance(reply[0], list) else zip(reply[::2], reply[1::2], strict=True)
+    return {member: float(score) for member, score in pairs}
+
+
 class RedisConnection(Connection):
     """redis-py's connection on our own socket. The caller limits the time."""
 

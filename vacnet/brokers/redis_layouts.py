@@ -36,7 +36,7 @@ class Jobs(msgspec.Struct, frozen=True):
         return (self.running or 0) + self.for_later
 
 
-def _decode(raw: bytes | None, kind: type[T]) -> T | None:
+def decode(raw: bytes | None, kind: type[T]) -> T | None:
     """Decode an entry; None if it has just gone, or is in a format of the application's own."""
     try:
         return msgspec.json.decode(raw or b"", type=kind)
@@ -44,7 +44,7 @@ def _decode(raw: bytes | None, kind: type[T]) -> T | None:
         return None
 
 
-class _Entries(Generic[T]):
+class Entries(Generic[T]):
     """Reads each entry of a hash only once: it never changes, and contains a job's arguments."""
 
     def __init__(self, key: str, kind: type[T]) -> None:
@@ -52,11 +52,14 @@ class _Entries(Generic[T]):
         self._known: dict[bytes, T | None] = {}
 
     async def read(self, run: Run, fields: list[bytes]) -> list[T]:
+        return list((await self.read_by_field(run, fields)).values())
+
+    async def read_by_field(self, run: Run, fields: list[bytes]) -> dict[bytes, T]:
         if new := [field for field in fields if field not in self._known]:
             (found,) = await run(("HMGET", self._key, *new))
-            self._known |= {at: _decode(raw, self._kind) for at, raw in zip(new, found, strict=True) if raw}
+            self._known |= {at: decode(raw, self._kind) for at, raw in zip(new, found, strict=True) if raw}
         self._known = {field: self._known[field] for field in fields if field in self._known}
-        return [entry for entry in self._known.values() if entry is not None]
+        return {field: entry for field, entry in self._known.items() if entry is not None}
 
 
 class Layout:
@@ -124,7 +127,9 @@ class _Task(msgspec.Struct):
     headers: _Headers
 
 
-class _Unacknowledged(msgspec.Struct, array_like=True, dict=True):
+class Unacknowledged(msgspec.Struct, array_like=True, dict=True):
+    """An entry of the hash `unacked`, without the task's arguments."""
+
     task: _Task
     exchange: str | None
     routing_key: str
@@ -135,50 +140,55 @@ class _Unacknowledged(msgspec.Struct, array_like=True, dict=True):
         return 0.0 if eta is None else eta.replace(tzinfo=eta.tzinfo or UTC).timestamp()
 
 
-_Route = tuple[str, str | None]
+Route = tuple[str, str | None]
 """An exchange and a routing key. None stands for all keys, because any pattern is taken to fit all."""
 
 
-class _HeldTasks(msgspec.Struct, frozen=True):
-    due: Counter[_Route]
-    for_later: Counter[_Route]
-    bindings: Mapping[str, set[_Route]]
-    """By the name of the queue."""
+Bindings = Mapping[str, set[Route]]
+"""By the name of the queue."""
 
-    def routes_to(self, names: Iterable[str]) -> list[_Route]:
-        """Return the routes to these queues, of which no two have the same task."""
-        routes = {route for name in names for route in (("", name), *self.bindings.get(name, ()))}
-        return [(exchange, key) for exchange, key in routes if key is None or (exchange, None) not in routes]
+
+async def read_bindings(run: Run, prefix: str, exchanges: list[str]) -> Bindings:
+    routes = defaultdict[str, set[Route]](set)
+    tables = await run(*(("SMEMBERS", f"{prefix}_kombu.binding.{one}") for one in exchanges))
+    for exchange, table in zip(exchanges, tables, strict=True):
+        for binding in (one.decode(errors="replace") for one in table):
+            mark = _SEPARATOR if _SEPARATOR in binding else ":"
+            key, *rest = binding.split(mark)
+            for start in range(len(rest)):  # the name comes last, and may contain colons itself
+                routes[mark.join(rest[start:])].add((exchange, None if "*" in key or "#" in key else key))
+    return routes
+
+
+def routes_to(bindings: Bindings, names: Iterable[str]) -> list[Route]:
+    """Return the routes to these queues, of which no two have the same task."""
+    routes = {route for name in names for route in (("", name), *bindings.get(name, ()))}
+    return [(exchange, key) for exchange, key in routes if key is None or (exchange, None) not in routes]
+
+
+class _HeldTasks(msgspec.Struct, frozen=True):
+    due: Counter[Route]
+    for_later: Counter[Route]
+    bindings: Bindings
 
 
 class _CeleryReader(SummaryReader[_HeldTasks]):
     def __init__(self, prefix: str) -> None:
         super().__init__(prefix)
-        self._entries = _Entries(f"{prefix}unacked", _Unacknowledged)
+        self._entries = Entries(f"{prefix}unacked", Unacknowledged)
 
     async def _summarize(self, run: Run) -> _HeldTasks:
         # Workers recover only what is in the index.
         (tags,) = await run(("ZREVRANGE", f"{self._prefix}unacked_index", 0, READ_MAX - 1))
         held = await self._entries.read(run, tags)
-        due, for_later, now = Counter[_Route](), Counter[_Route](), time.time()
+        due, for_later, now = Counter[Route](), Counter[Route](), time.time()
         alike = Counter((one.exchange or "", one.routing_key, one.due_at <= now) for one in held)
         for (exchange, key, is_due), tasks in alike.items():
             counts = due if is_due else for_later
             counts[exchange, key] += tasks
             counts[exchange, None] += tasks
         exchanges = list({exchange for exchange, _, _ in alike if exchange})
-        return _HeldTasks(due, for_later, await self._bindings(run, exchanges))
-
-    async def _bindings(self, run: Run, exchanges: list[str]) -> Mapping[str, set[_Route]]:
-        routes = defaultdict[str, set[_Route]](set)
-        tables = await run(*(("SMEMBERS", f"{self._prefix}_kombu.binding.{one}") for one in exchanges))
-        for exchange, table in zip(exchanges, tables, strict=True):
-            for binding in (one.decode(errors="replace") for one in table):
-                mark = _SEPARATOR if _SEPARATOR in binding else ":"
-                key, *rest = binding.split(mark)
-                for start in range(len(rest)):  # the name comes last, and may contain colons itself
-                    routes[mark.join(rest[start:])].add((exchange, None if "*" in key or "#" in key else key))
-        return routes
+        return _HeldTasks(due, for_later, await read_bindings(run, self._prefix, exchanges))
 
 
 class Celery(Layout):
@@ -203,12 +213,12 @@ class Celery(Layout):
         held = await self._reader.read(self._run, max_age_seconds) if self.reads_jobs else None
         if held is None:
             return Jobs(ready)
-        routes = held.routes_to(self._names)
+        routes = routes_to(held.bindings, self._names)
         return Jobs(ready, sum(held.due[one] for one in routes), sum(held.for_later[one] for one in routes))
 
     async def queue_at(self, key: str) -> QueueName | None:
         (raw,) = await self._run(("LINDEX", key, -1))
-        message = _decode(raw, _Task)
+        message = decode(raw, _Task)
         if not (message and message.headers.task):  # events and replies are in lists too
             return None
         key = re.sub(rf"({_SEPARATOR}|:)[1-9]$", "", key)
@@ -240,7 +250,7 @@ class Dramatiq(Layout):
 
     def __init__(self, queue: Queue, server: Server, run: Run) -> None:
         super().__init__(queue, server, run)
-        self._delayed = {key: _Entries(f"{key}.msgs", _Delayed) for key in self._keys("{}.DQ")}
+        self._delayed = {key: Entries(f"{key}.msgs", _Delayed) for key in self._keys("{}.DQ")}
 
     async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
         stored, stored_delayed, delayed = await self._for_each(
@@ -314,7 +324,7 @@ class _SidekiqJobs(msgspec.Struct, frozen=True):
 
 
 def _by_queue(replies: list[list[bytes]]) -> Counter[str]:
-    jobs = (_decode(raw, _InQueue) for reply in replies for raw in reply)
+    jobs = (decode(raw, _InQueue) for reply in replies for raw in reply)
     return Counter(job.queue for job in jobs if job)
 
 

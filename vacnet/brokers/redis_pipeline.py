@@ -43,7 +43,9 @@ class Listener(Protocol):
 class RedisPipeline:
     """Is connected from the first request until the last listener has left. The caller limits the time."""
 
-    def __init__(self, server: Server, ca_file: str) -> None:
+    def __init__(self, server: Server, ca_file: str, *, tracks: bool = True) -> None:
+        """If it `tracks`, its listeners hear of changes to the keys that were read."""
+        self._tracks = tracks
         self.generation = 0
         """Goes up whenever the server forgets which keys were read."""
         self._make_link = partial(Link, server, ca_file)
@@ -176,7 +178,8 @@ class RedisPipeline:
         redis = RedisConnection(link, database=0)
         try:
             await redis.connect()  # type: ignore[no-untyped-call] # redis-py has no types for it
-            await redis.track(self._report_change)
+            if self._tracks:
+                await redis.track(self._report_change)
         except BaseException as error:
             redis.abort()
             if explain(error).code not in MISTAKES:
@@ -236,15 +239,15 @@ class RedisPipeline:
 _shared: WeakValueDictionary[tuple[object, ...], RedisPipeline] = WeakValueDictionary()
 
 
-def shared_pipeline(server: Server, ca_file: str) -> RedisPipeline:
+def shared_pipeline(server: Server, ca_file: str, *, tracks: bool = True) -> RedisPipeline:
     """Return the pipeline of all queues that log in to this server in the same way."""
     tls = (
         server.has_tls,
         ca_file,
         frozenset(one for one in server.options.items() if one[0].startswith("ssl_")),
     )
-    key = server.host, server.port, server.socket, server.user, server.password, tls
-    return _shared.get(key) or _shared.setdefault(key, RedisPipeline(server, ca_file))
+    key = server.host, server.port, server.socket, server.user, server.password, tls, tracks
+    return _shared.get(key) or _shared.setdefault(key, RedisPipeline(server, ca_file, tracks=tracks))
 
 
 def _settle(callers: list[asyncio.Future[list[Any]]], result: list[Any] | Exception) -> None:

@@ -8,7 +8,6 @@ when the factory stops; the next start adopts them.
 from __future__ import annotations
 
 import asyncio
-import math
 import random
 import secrets
 import time
@@ -32,6 +31,7 @@ from vacnet.agent.events import (
 )
 from vacnet.api.conditions import Topic
 from vacnet.config.file_problems import FileProblem
+from vacnet.config.model import Target
 from vacnet.config.peers_file import Peer
 from vacnet.config.show import until_restart
 from vacnet.config.site import Settings
@@ -62,7 +62,9 @@ from vacnet.factory.queries.own_accounting import OwnAccounting
 from vacnet.factory.queries.remote import CONFIG, SOCKET, QueryResponder, RemoteFactories
 from vacnet.factory.queries.space_troubles import SpaceTroubles
 from vacnet.factory.queues import QueueAsker
+from vacnet.factory.reports.reader import ReportReader
 from vacnet.factory.repositories import Repositories
+from vacnet.factory.restrictions import Restrictions, deadline_at
 from vacnet.factory.revisions.images import Images
 from vacnet.factory.revisions.rollouts import Rollouts
 from vacnet.factory.revisions.watch import Revisions
@@ -78,7 +80,7 @@ from vacnet.fetch.fetcher import Fetcher
 from vacnet.fetch.pipes import PipePoller
 from vacnet.fetch.user_data import UserDataSource
 from vacnet.gossip.messages import Address
-from vacnet.host.settings import NO_KEY, LoadedSettings, overrides_in_force, waits_for_restart
+from vacnet.host.settings import LoadedSettings, overrides_in_force, waits_for_restart
 from vacnet.host.udp_socket import ListenError
 from vacnet.machines.manager import MachineManager
 from vacnet.problems import Problem
@@ -116,12 +118,11 @@ class Factory:
         state = Path(settings.state_directory)
         self.settings, self._record = settings, record
         self._started_at = boot_seconds()
-        self._restrictions = {"keys": str(NO_KEY)}  # until the key file is read
+        self._restrictions = Restrictions()
         self._early_events: list[Event] | None = []
         """Events that wait for the agent to be created; then None."""
         self._background: set[asyncio.Task[None]] = set()
         self._servers = AsyncExitStack()
-        self._has_keys = False
         self._log = EventLog(record)
         self.notify, self._warnings = self._log.notify, self._log.warnings
         try:
@@ -157,7 +158,7 @@ class Factory:
         counted = self._queues.failure_counts, self._log.counts
         self._counts = Counts(record, RecordCounts(record.counts), self._endpoint, self._warnings, *counted)
         self._use_settings_problems(problems)
-        self._restrictions["settings"] = LAST_GOOD_SETTINGS if problems else ""
+        self._restrictions.settings = LAST_GOOD_SETTINGS if problems else ""
 
     def _make_watches(self) -> None:
         """Create the parts that check something regularly."""
@@ -192,7 +193,7 @@ class Factory:
         )
 
     def _make_rollouts(self) -> None:
-        changed, is_copy = self._revisions_changed, lambda: bool(self._restrictions.get("settings"))
+        changed, is_copy = self._revisions_changed, lambda: bool(self._restrictions.settings)
         self._revisions = Revisions(
             self._record, self._manager, lambda: self.settings, self.notify, changed, is_copy
         )
@@ -299,7 +300,7 @@ class Factory:
             recorder=Recorder(self._agent, self._loop, boot_seconds),
             snapshots=snapshots,
             settings=lambda: self.settings,
-            restricted=self._restriction_reason,
+            restricted=self._restrictions.reason,
             drained=self._orders.drained,
             counters=self._counters,
             started_at=self._started_at,
@@ -318,6 +319,9 @@ class Factory:
             self._credentials.run(),
             self._commands.run(),
             self._queues.run(),
+            ReportReader(
+                self._manager.unfinished, self._definition, lambda: self.settings.fetch, self._feed
+            ).run(),
             self._resolver.run(),
             watch_losses(self._endpoint, self.notify, self._warnings),
             self._accounting.run(),
@@ -330,7 +334,7 @@ class Factory:
             self._rollouts.run(self._targets),
             watch_kills(self._agent, self._manager.kills, self._warnings),
             watch_target_files(self._agent, self._sources, self._host, self._orders.tell_agent),
-            self._host.follow_clock(self._deadline_at, self._apply_orders),
+            self._host.follow_clock(partial(deadline_at, self._orders), self._apply_orders),
             feed_watchdog(self._status),
         )
 
@@ -372,7 +376,7 @@ class Factory:
             return
         self._warnings.replace(Topic.RESTART, waits_for_restart(self.settings, read.settings))
         self._record.save_settings(read.to_save())
-        self._restrictions.pop("settings", None)
+        self._restrictions.settings = ""
         self.settings = settings = until_restart(self.settings, read.settings)
         self._drivers.use(settings)
         self._manager.settings_changed(host_identity(settings, self._record.owner))
@@ -410,9 +414,8 @@ class Factory:
         """Use the keys of the key file. None means that it has none; the previous keys are kept."""
         self._warnings.replace(Topic.KEYS, problems)
         if keys is not None:
-            self._has_keys = True
             self._feed(keys)
-        self._restrictions["keys"] = "" if self._has_keys else str(NO_KEY)
+            self._restrictions.keys = ""
         self._apply_orders()
 
     def use_peers(self, peers: Iterable[Peer] | None, problems: Iterable[Problem]) -> None:
@@ -423,22 +426,8 @@ class Factory:
 
     # --- what is in force -------------------------------------------------------------------------------
 
-    def _restriction_reason(self) -> str:
-        """Return why no machine may start, or an empty string if machines may start."""
-        return "; ".join(filter(None, self._restrictions.values()))
-
     def _apply_orders(self) -> None:
-        """Apply drains, holds, deadlines and restrictions to the machines and the host's facts."""
-        deadline_at = self._deadline_at()
-        self._manager.lower_deadline(math.inf if deadline_at is None else deadline_at)
-        self._manager.end_all(self._orders.reason_to_stop_all())
-        self._host.set_holds(self._orders.holds.summaries())
-        self._host.set_limits(self._orders.draining(), deadline_at, self._restriction_reason())
-
-    def _deadline_at(self) -> float | None:
-        """Return when all machines must have ended, in seconds of CLOCK_BOOTTIME, or None for no deadline."""
-        deadline = self._orders.deadline()
-        return None if deadline is None else boot_seconds() + deadline - time.time()
+        self._restrictions.apply(self._orders, self._manager, self._host)
 
     def _use_repositories(self, found: Mapping[str, Problem | None]) -> None:
         self._host.set_repositories(found)
@@ -462,6 +451,10 @@ class Factory:
         self._host.set_offer(self._drivers.offer)
         self._targets.warn_of_offer(self._drivers.offer)
         self._feed(SettingsChanged(self._agent_settings()))
+
+    def _definition(self, name: str) -> Target | None:
+        target = self._agent.scheduler.targets.get(name)
+        return target.definition if target else None
 
     def _agent_settings(self) -> AgentSettings:
         offer, advertised = self._drivers.offer, self._resolver.advertised
@@ -490,7 +483,7 @@ class Factory:
     def _status(self) -> str:
         machines, targets = len(self._manager.live()), len(self._targets.all())
         counted = f"{plural(machines, 'machine')} of {plural(targets, 'target')}"
-        return "; ".join(filter(None, (self._restriction_reason(), self._orders.drained(), counted)))
+        return "; ".join(filter(None, (self._restrictions.reason(), self._orders.drained(), counted)))
 
     def _all_warnings(self) -> Iterable[str]:
         wrong_keys = wrong_key_warnings(self._agent.gossip, boot_seconds(), brief=True)

@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -74,10 +75,11 @@ class Application:
     def ended(self) -> list[str]:
         return [name for name, _ in self.times("end")]
 
-    def start_worker(self, *flags: str) -> subprocess.Popen[bytes]:
+    def start_worker(self, *flags: str, wrapper: Sequence[str] = ()) -> subprocess.Popen[bytes]:
         """Start a worker without vacnet."""
+        words = [*wrapper, *self.command, *flags]
         with (self.directory / "output").open("ab") as file:
-            return self._start([*self.command, *flags], stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+            return self._start(words, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
 
     def _start(self, words: list[str], **options) -> subprocess.Popen[bytes]:
         variables = {"PATH": os.environ["PATH"], "LANG": "C.UTF-8", **self.environment}

@@ -5,6 +5,7 @@ import pytest
 from tests.engines.loopback import only_loopback
 from tests.integration.examples.site import Site
 from tests.integration.queues.asking import Asker
+from tests.integration.queues.reporting import Reporter
 from tests.left_out import leave_out
 
 
@@ -34,3 +35,17 @@ async def asker(site):
     yield make
     for one in made:
         await one.counter.close()
+
+
+@pytest.fixture
+async def reporter(site):
+    """Return a function that makes a `Reporter` for an application."""
+    made = []
+
+    def make(app, **keys):
+        made.append(Reporter(app, **keys))
+        return made[-1]
+
+    yield make
+    for one in made:
+        await one.reader.close()

@@ -1,0 +1,1 @@
+"""Reads what workers tell their broker about themselves."""

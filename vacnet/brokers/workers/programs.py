@@ -1,0 +1,50 @@
+"""What a broker shows of the programs in this host's machines."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+import msgspec
+
+from vacnet.config.model import Target
+from vacnet.config.queue import Queue, QueueKind
+
+_KINDS = frozenset({QueueKind.CELERY, QueueKind.RQ, QueueKind.SIDEKIQ})
+
+
+def queue_with_reports(target: Target) -> Queue | None:
+    """Return the target's queue if its workers report, provided that their broker is Redis."""
+    return target.queue if target.is_long_running and target.queue and target.queue.kind in _KINDS else None
+
+
+class Program(msgspec.Struct, frozen=True):
+    """One run of a worker program. The other fields mean the same as in `WorkerReport`."""
+
+    machine: str
+    """The UUID of the machine that it runs in."""
+    key: str
+    """Differs from that of every other run in its machine."""
+    running: int
+    done: int | None = None
+    failed: int | None = None
+    is_silent: bool = False
+    is_paused: bool = False
+
+
+class Machines(Protocol):
+    """The machines whose reports are wanted."""
+
+    def __contains__(self, uuid: str) -> bool: ...
+
+    def find(self, host: str, pid: int, alive_wall: float) -> str | None:
+        """Return the UUID of the machine of a program that was running at that Unix time."""
+
+
+class Reading(msgspec.Struct, frozen=True):
+    """What one server has said."""
+
+    programs: list[Program]
+    """Of the wanted machines. One that has exited is among them once more."""
+    held_seconds: Callable[[Iterable[str]], float] = lambda _names: 0.0
+    """Returns the value for `WorkersReported`, given the names of a target's queues."""

@@ -1,0 +1,1 @@
+"""Tells the agent what the workers of this host report to their brokers."""

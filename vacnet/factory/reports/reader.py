@@ -1,0 +1,181 @@
+"""Reads the reports of this host's workers, whichever factory polls their queues.
+
+A broker that cannot be read causes no warning here: the polls and `config check` say what is wrong.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from vacnet.agent.workers.news import REPORT_SECONDS, WorkersReported
+from vacnet.brokers.counter import QueueVariables
+from vacnet.brokers.workers.programs import Program, Reading, queue_with_reports
+from vacnet.config.model import Target
+from vacnet.config.queue import Queue, QueueKind, Server, Service
+from vacnet.config.sections import FetchSettings
+from vacnet.config.values import RefusedError
+from vacnet.drivers.base import HangSafeReader
+from vacnet.factory.host import tick
+from vacnet.factory.reports.own_machines import OwnMachines
+from vacnet.factory.reports.tally import Tally
+from vacnet.machines.machine import Machine
+from vacnet.problems import ProblemError
+from vacnet.tasks import Tasks
+
+if TYPE_CHECKING:
+    from vacnet.brokers.workers.source import Source
+
+WAIT_SECONDS = 0.75
+"""A round waits twice for this long at most: for variables, and for brokers."""
+
+_ByMachine = Mapping[str, list[Program]]
+_Place = tuple[QueueKind, str, str, str]
+"""The kind, address, prefix and certificates that a source is made from."""
+
+
+class _Watched(msgspec.Struct):
+    """A target that has machines here, or had some in the last round."""
+
+    target: Target
+    queue: Queue
+    variables: QueueVariables = msgspec.field(default_factory=QueueVariables)
+    machines: dict[str, Machine] = {}
+    ended: dict[str, Machine] = {}
+    tallies: dict[str, Tally] = {}
+    names: tuple[str, ...] = ()
+    places: list[_Place] | None = None
+    """All its addresses on Redis, because a worker that has failed over stays there; None if unknown."""
+
+
+class ReportReader:
+    """Sends `WorkersReported`. What hangs is waited for only briefly, and its last result is used."""
+
+    def __init__(
+        self,
+        machines: Callable[[], Iterable[Machine]],
+        definition: Callable[[str], Target | None],
+        fetch: Callable[[], FetchSettings],
+        tell: Callable[[WorkersReported], None],
+    ) -> None:
+        """`machines` returns the unfinished ones, and `definition` the target that has a name today."""
+        self._machines, self._definition, self._fetch, self._tell = machines, definition, fetch, tell
+        self._own = OwnMachines()
+        self._watched: dict[str, _Watched] = {}
+        self._sources: dict[_Place, Source] = {}
+        self._jobs = Tasks[str | _Place, None]()
+        self._imports = HangSafeReader()
+
+    async def run(self) -> None:
+        """Read for ever. Cancelling this closes the connections."""
+        try:
+            while True:
+                await tick(REPORT_SECONDS)
+                await self.report()
+        finally:
+            await self.close()
+
+    async def close(self) -> None:
+        await self._jobs.close()
+        await asyncio.gather(*(source.close() for source in self._sources.values()))
+
+    async def report(self) -> None:
+        """Do one round."""
+        self._watch()
+        await self._do({name: partial(self._locate, one) for name, one in self._watched.items()})
+        places = {place for one in self._watched.values() for place in one.places or ()}
+        places &= self._sources.keys()  # a late `_locate` may name one that was just closed
+        for place in self._sources.keys() - places - self._jobs.running.keys():
+            await self._sources.pop(place).close()
+        await self._do({place: partial(self._sources[place].read, self._own) for place in places})
+        programs = {place: _by_machine(self._sources[place].reading) for place in places}
+        for watched in self._watched.values():
+            if watched.places != []:
+                self._tell(self._news(watched, programs))
+
+    async def _do(self, jobs: Mapping[str | _Place, Callable[[], Awaitable[None]]]) -> None:
+        if tasks := [
+            self._jobs.start(key, job) for key, job in jobs.items() if key not in self._jobs.running
+        ]:
+            done, _ = await asyncio.wait(tasks, timeout=WAIT_SECONDS)
+            for task in done:
+                task.result()
+
+    def _watch(self) -> None:
+        machines = defaultdict[str, dict[str, Machine]](dict)
+        for machine in self._machines():
+            if machine.spec.target.queue:
+                machines[machine.spec.target.name][machine.spec.uuid] = machine
+        before, self._watched = self._watched, {}
+        if not (machines or before):
+            return
+        for name in machines.keys() | {name for name, last in before.items() if last.machines}:
+            target, now = self._definition(name), machines.get(name, {})
+            if target and (queue := queue_with_reports(target)):
+                watched = self._watched[name] = before.get(name) or _Watched(target, queue)
+                watched.ended = {uuid: one for uuid, one in watched.machines.items() if uuid not in now}
+                watched.target, watched.queue, watched.machines = target, queue, now
+        self._own.use(one for each in self._watched.values() for one in (each.machines | each.ended).values())
+
+    async def _locate(self, watched: _Watched) -> None:
+        """Find the target's addresses, and make the sources that are missing."""
+        try:
+            queue = await watched.variables.expanded(watched.target, watched.queue)
+            ca_file = self._fetch().ca_file
+            servers = {
+                (queue.kind, server.url, queue.prefix, ca_file): server
+                for server in queue.servers()
+                if server.service is Service.REDIS
+            }
+            watched.names = queue.names()
+            for place in servers.keys() - self._sources.keys():
+                make = partial(_make_source, queue, servers[place], ca_file)
+                self._sources.setdefault(place, await self._imports.run("the client", make))
+            watched.places = list(servers)
+        except (ProblemError, RefusedError):
+            watched.places = None
+
+    def _news(self, watched: _Watched, programs: Mapping[_Place, _ByMachine]) -> WorkersReported:
+        places = [place for place in watched.places or () if place in programs]
+        sources = [self._sources[place] for place in places]
+        readings = [source.reading for source in sources if source.reading]
+        if not readings:
+            return WorkersReported(watched.target.name, None)
+        may_be_silent = not any(source.reading and source.is_just_back for source in sources)
+        before, watched.tallies, reports = watched.tallies, {}, []
+        for uuid in watched.machines | watched.ended:
+            found = [one for place in places for one in programs[place].get(uuid, ())]
+            if found or uuid in before:
+                tally = watched.tallies[uuid] = before.get(uuid) or Tally(uuid)
+                tally.update(found)
+                has_ended = uuid in watched.ended
+                reports.append(
+                    tally.last_report() if has_ended else tally.report(may_be_silent=may_be_silent)
+                )
+        held_seconds = max(reading.held_seconds(watched.names) for reading in readings)
+        return WorkersReported(watched.target.name, tuple(reports), held_seconds)
+
+
+def _by_machine(reading: Reading | None) -> _ByMachine:
+    programs = defaultdict[str, list[Program]](list)
+    for program in reading.programs if reading else ():
+        programs[program.machine].append(program)
+    return programs
+
+
+def _make_source(queue: Queue, server: Server, ca_file: str) -> Source:
+    """This blocks. The imports are late: most sites can save their time and memory."""
+    from vacnet.brokers.workers.celery import CeleryHeartbeats
+    from vacnet.brokers.workers.registries import RqWorkers, SidekiqProcesses
+
+    kinds: dict[QueueKind, Callable[[Queue, Server, str], Source]] = {
+        QueueKind.CELERY: CeleryHeartbeats,
+        QueueKind.RQ: RqWorkers,
+        QueueKind.SIDEKIQ: SidekiqProcesses,
+    }
+    return kinds[queue.kind](queue, server, ca_file)
