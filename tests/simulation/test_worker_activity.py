@@ -5,6 +5,7 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
+from tests.simulation.deployed_site import BROKEN, NO_JOBS, OLD, STAYS, Site
 from tests.simulation.workers import Run, at_hour
 from vacnet.agent.long_running.leaving import NOT_NEEDED, STUCK, UNHEALTHY
 from vacnet.agent.workers.news import WorkerChecked, WorkersReported
@@ -182,6 +183,11 @@ def test_the_two_minutes_begin_again_after_an_outage_of_the_broker(monkeypatch):
     assert asked(run.until(640), STUCK)
 
 
+def test_an_old_answer_of_a_queue_that_is_seldom_polled_makes_no_worker_stuck():
+    run = site(jobs((10, 1)), "work_seconds = 400\n").until(600)
+    assert not asked(run, STUCK)
+
+
 def test_no_worker_is_stuck_in_half_an_hour_of_long_and_short_jobs():
     batches = [(10, 6), *((20 + 100 * number, 150) for number in range(18))]
     run = with_lengths(site(jobs(*batches)), 900, *[4, 0.2] * 9)
@@ -213,6 +219,14 @@ def test_only_one_worker_is_replaced_in_five_minutes_if_all_are_unhealthy():
     check(run, lambda _: False, 290)
     assert len(run.asked_to_leave) == 1
     assert warnings(run) == ["workers.unhealthy"]
+
+
+def test_unhealthy_workers_stay_while_a_broken_version_is_deployed(monkeypatch):
+    deployed = Site(monkeypatch, 2, 4, STAYS + "min_machines_running = 4\n", NO_JOBS)
+    deployed.deploy(BROKEN)
+    deployed.watch(100)
+    check(deployed.run, lambda _: False, 400)
+    assert deployed.serving().count(OLD) == 4
 
 
 # --- rates ------------------------------------------------------------------------------------------------

@@ -16,6 +16,7 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.members import RULE_VERSION
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
+from vacnet.agent.workers.news import WorkersReported
 from vacnet.decide.placement import Allocation
 from vacnet.gossip.rows import initial_window
 from vacnet.machines.machine import RETRY_SECONDS_MAX, RETRY_SECONDS_MIN
@@ -60,6 +61,10 @@ class StormNode(FaultyNode, kw_only=True):
             super().boot()
 
     def tell(self, event):
+        if isinstance(event, WorkersReported) and self.storm.suffer(
+            Kind.FAILING_QUEUE, self.name, event.target
+        ):
+            event = replace(event, reports=None)
         with self._as_its_release():
             super().tell(events.HostChanged(self.facts) if isinstance(event, events.HostChanged) else event)
 

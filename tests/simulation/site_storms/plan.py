@@ -25,7 +25,7 @@ HOUR, DAY = 3600, 86400
 DATAGRAM_HOSTS_MAX = 4
 JOBS_MAX = 150
 """For each target."""
-DEPLOYS_PART, RIVALS_PART = 0.5, 0.4
+DEPLOYS_PART, RIVALS_PART, REPORTS_PART = 0.5, 0.4, 0.5
 EXTRAS_PART = 0.2
 """So many storms have shared GPUs, so many epilogs, and so many hosts in reserve."""
 STOP_ALL_WORK = {
@@ -113,6 +113,7 @@ def draw(seed, pace=None):
         for target in targets.values():
             target.options.update(_program(extras, target.options))
     rivals = _rivals(extras, hosts, seconds) if pace is MINUTES else {}
+    _let_workers_report(extras, (targets | rivals).values() if pace is MINUTES else ())
     return Plan(
         seed=seed,
         seconds=seconds,
@@ -184,6 +185,12 @@ def _deploy_under_load(rng, targets, name, seconds):
     at = rng.uniform(0.2, 0.5) * seconds
     edit = Fault(Kind.EDIT, at, seconds, target.hosts, name, target.options | rng.choice(changes))
     return [edit, replace(edit, kind=Kind.BROKEN_VERSION, detail=1)][: rng.choice((1, 1, 2))]
+
+
+def _let_workers_report(rng, targets):
+    for target in targets if rng.random() < REPORTS_PART else ():
+        if "idle_seconds" in target.options and target.options.pop("work_command", None):
+            target.options["queue"] = {"kind": "celery", "url": "redis://broker"}
 
 
 def _rivals(rng, hosts, seconds):

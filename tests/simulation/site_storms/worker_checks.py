@@ -8,7 +8,7 @@ from tests.simulation.judge import needs_of
 from tests.simulation.site_storms.checks import require
 from tests.simulation.site_storms.faults import Kind
 from vacnet.agent import events
-from vacnet.agent.long_running.leaving import NOT_NEEDED, OLD, OUTDATED
+from vacnet.agent.long_running.leaving import NOT_NEEDED, OLD, OUTDATED, STUCK
 
 CAP_SECONDS = 30.0
 """A lowered cap must be reached in this time."""
@@ -59,6 +59,8 @@ class WorkerChecks:
         self.gave_way_at += [self.storm.clock.now] * bool(what.waiting_target)
         if what.waiting_target or what.reason == NOT_NEEDED:
             self._check_minimum(node, worker)
+        if what.reason == STUCK:
+            self._check_stuck(node, worker)
         if what.uuid in vacating:
             self._check_room(node, known.definition, vacating)
         elif what.reason == OUTDATED or (what.reason == OLD and worker.definition.outlives_deadline):
@@ -80,6 +82,14 @@ class WorkerChecks:
         if target and not node.settings.overflow_after_seconds:
             left = len(self._serving(target.name)) - 1
             require(left >= target.min_machines_running, "below the minimum", f"{target.name} has {left}")
+
+    def _check_stuck(self, node, worker):
+        """Jobs that nobody can take make any worker look stuck."""
+        misleads = any(
+            one.kind is Kind.STUCK_JOBS and one.target == worker.target for one in self.storm.plan.faults
+        )
+        is_sound = node.workloads[worker.target].is_listening(node.workers[worker.uuid])
+        require(misleads or not is_sound, "a sound worker is called stuck", node.name)
 
     def _check_room(self, node, target, vacating):
         free = node.whole

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from tests.simulation.site_storms.faults import Kind
+from vacnet.agent.workers.news import WorkerChecked
 from vacnet.simulate.jobs import LONGEST, SHORTEST
 from vacnet.simulate.payloads import Workload
 
@@ -43,6 +44,9 @@ class StormWorkload(Workload):
         assert not worker.stays or worker.leave_by == math.inf, "a worker is signalled twice"
         super().ask_to_leave(worker, leave_by)
 
+    def is_listening(self, worker):
+        return worker in self._listening
+
     def submit(self, jobs):
         self.queue.jobs += jobs
         self._queue_changed()
@@ -66,6 +70,8 @@ class StormWorkload(Workload):
             if fault := self.storm.suffer(kind, worker.factory, self.target.name):
                 node = self.storm.nodes[worker.factory]
                 uuid = next(uuid for uuid, one in node.workers.items() if one is worker)
+                if kind is Kind.HANGS_AFTER_JOB and worker.stays and worker.jobs_done % 2:
+                    self.clock.after(30, node.tell, WorkerChecked(uuid, is_healthy=False))
                 self.clock.at(
                     fault.until if kind is hangs else self.clock.now + 2, node.end, uuid, fault.detail
                 )

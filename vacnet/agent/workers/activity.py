@@ -19,6 +19,16 @@ ANNOUNCE_SECONDS = 5.0
 """Long enough for other hosts to hear that a worker is no longer occupied."""
 
 
+class Waiting(msgspec.Struct, frozen=True):
+    """What is known about the jobs that a worker could take."""
+
+    since: float
+    until: float
+    """The first and the last of the polls in a row that have found jobs."""
+    held_seconds: float
+    """As in `WorkersReported`."""
+
+
 class Activity(msgspec.Struct):
     """What is known about one worker. Without knowledge, it counts as idle."""
 
@@ -77,16 +87,13 @@ class Activity(msgspec.Struct):
     def check(self, *, is_healthy: bool) -> None:
         self.is_unhealthy, self.has_worked = not is_healthy, self.has_worked or is_healthy
 
-    def read(
-        self, report: WorkerReport | None, waiting_since: float, held_seconds: float, now: float
-    ) -> None:
-        """Follow a report; jobs have waited at every poll since that time."""
+    def read(self, report: WorkerReport | None, queue: Waiting, now: float) -> None:
         last, self.report = self.report, report
         if report is None or last is None or _may_be_working(last, report):
             self._progress_at = now
         self.has_worked |= report is not None and bool(report.running or report.done)
-        self.is_overdue = now >= max(self._progress_at, waiting_since) + STUCK_SECONDS
-        self._may_hold_jobs = held_seconds >= HELD_PART * STUCK_SECONDS
+        self.is_overdue = queue.until >= max(self._progress_at, queue.since) + STUCK_SECONDS
+        self._may_hold_jobs = queue.held_seconds >= HELD_PART * STUCK_SECONDS
         if not self.is_busy:
             self._freed_at = now if self.is_occupied else self._freed_at
             self._idle_at = now

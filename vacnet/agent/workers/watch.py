@@ -11,6 +11,7 @@ from vacnet.agent.events import QueueAnswered
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.asking import VALID_PERIODS
 from vacnet.agent.space_target import SpaceTarget
+from vacnet.agent.workers.activity import Waiting
 from vacnet.agent.workers.news import QueueCounters, WorkerReport, WorkersReported
 from vacnet.agent.workers.replacements import Replacements
 from vacnet.agent.workers.throughput import Throughput
@@ -44,11 +45,12 @@ class WorkerWatch(msgspec.Struct):
     def read_reports(self, event: WorkersReported, space: SpaceTarget, now: float) -> bool:
         """Follow the reports; return whether a worker may have to leave because of them."""
         local, reports = space.local, {one.uuid: one for one in event.reports or ()}
-        waiting_since = space.backlog.since if space.status.demand.waiting else math.inf
+        since = space.backlog.since if space.status.demand.waiting else math.inf
+        waiting = Waiting(since, space.status.answer.asked_at, event.held_seconds)
         machines = local.unfinished()
         before = _verdicts(machines)
         for machine in machines:
-            machine.activity.read(reports.get(machine.uuid), waiting_since, event.held_seconds, now)
+            machine.activity.read(reports.get(machine.uuid), waiting, now)
         local.invalidate_counts()
         space.mark_changed()
         if event.reports is None:
