@@ -93,7 +93,7 @@ async def test_counters_go_on_when_the_program_in_a_machine_is_restarted(site, r
     machine, worker = host.start()
     app.submit()
     app.submit()
-    await host.until(machine, done=2)
+    await host.until(machine, done=2, running=0)
     kill(worker)
     app.submit()
     app.start_worker(wrapper=in_host(NAME))
