@@ -90,8 +90,9 @@ _OPTION_GROUPS = (
     ),
     _Group(
         "Health checks, prologs and epilogs",
-        "These options run [your own programs](site-commands.md) on the host.",
-        "health_command prolog_command epilog_command",
+        "These options run your own programs [inside workers](health-checks.md) or "
+        "[on the host](site-commands.md).",
+        "worker_health_command worker_health_seconds health_command prolog_command epilog_command",
     ),
     _Group(
         "Scripts in user_data",

@@ -51,6 +51,7 @@ class Topic(enum.StrEnum):
     LEAVING = "leaving"
     STOP_SIGNAL = "stop-signal"
     OOM_KILLS = "oom-kills"
+    IMAGE_CHECK = "image-check"
     WAITING = "waiting"
     STARVED = "starved"
     MINIMUM = "minimum"
@@ -300,6 +301,10 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         "processes of a target were killed for lack of memory; the warning ends "
         f"{duration_in_words(MEMORY_KILL_SECONDS)} after the last kill, or when the target gets more memory, "
         "is deployed again or is restarted",
+    ),
+    Topic.IMAGE_CHECK: ConditionKind(
+        Status.WARNING,
+        "a worker fails its image's `HEALTHCHECK`, which workers of its target have passed on this host",
     ),
     Topic.ROLLOUT: ConditionKind(
         Status.WARNING,

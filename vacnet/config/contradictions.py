@@ -33,6 +33,7 @@ def find_contradictions(target: Target, *, may_run_processes: bool, from_pipe: b
     yield from _check_payload(target)
     yield from _check_program(target, from_pipe=from_pipe)
     yield from _check_long_running(target)
+    yield from _check_worker_health(target)
     yield from _check_find_work(target)
     yield from _check_spares(target)
     yield from _check_minimum(target)
@@ -130,6 +131,23 @@ def _check_long_running(target: Target) -> Iterator[_Found]:
         )
         remedy = "set find_work_seconds or idle_seconds to 0"
         yield ("find_work_seconds", "idle_seconds"), Problem("target.idle-and-find-work", text, remedy)
+
+
+def _check_worker_health(target: Target) -> Iterator[_Found]:
+    if not target.worker_health_command:
+        return
+    if KIND_OF_MODEL[target.machine_model] == "VM":
+        text = "worker_health_command is set, but vacnet cannot run a command inside a virtual machine"
+        remedy = "remove it; heartbeat_file detects a virtual machine that hangs"
+        yield ("worker_health_command", "machine_model"), Problem("target.check-on-vm", text, remedy)
+    elif not target.is_long_running:
+        text = "worker_health_command is set, but it applies only to long-running workers"
+        remedy = (
+            "if the workers run until they get a signal, set idle_seconds and a queue or "
+            "min_machines_running; otherwise use heartbeat_file"
+        )
+        options = ("worker_health_command", "idle_seconds")
+        yield options, Problem("target.check-not-long-running", text, remedy)
 
 
 def _check_find_work(target: Target) -> Iterator[_Found]:

@@ -158,6 +158,12 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     belongs to the machine."""
     stop_signal: Annotated[str, Setting(or_empty(program.SIGNAL))] = ""
     """The signal that asks a worker to exit. The default is the image's `STOPSIGNAL`, or `SIGTERM`."""
+    worker_health_command: Annotated[tuple[str, ...], Setting(program.CHECK)] = ()
+    """A [health check](health-checks.md) that runs inside each long-running worker. A worker that fails it
+    three times in a row is replaced. A line is run by `/bin/sh`, and a list without a shell."""
+    worker_health_seconds: Annotated[int, Setting(integer(1, 3600))] = 30
+    """The pause between two runs of `worker_health_command`. A run may take this long, but at least 30
+    seconds."""
     cvmfs_repositories: Annotated[
         tuple[str, ...], Setting(list_of(patterns.REPOSITORY, 64), pipe=True, vital=True)
     ] = ()

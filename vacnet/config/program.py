@@ -56,6 +56,25 @@ COMMAND = values.secret(Check("a program with its arguments, as a line or a list
     "a line or a list"
 )
 
+
+def _check_command(value: object) -> tuple[str, ...]:
+    """Accept all forms of `test` in a Compose `healthcheck`."""
+    match value:
+        case "" | ["NONE"]:
+            return ()
+        case str(line) | ["CMD-SHELL", str(line)] if line.strip():
+            return _command(["/bin/sh", "-c", line])
+        case str() | ["CMD-SHELL", *_] | ["CMD"]:
+            raise RefusedError
+        case ["CMD", *words]:
+            return _command(words)
+    return _command(value)
+
+
+CHECK = values.secret(
+    Check("a line for a shell, or a program with its arguments as a list", _check_command)
+).called("a line or a list")
+
 _VARIABLES = values.table(NAME, "made of letters, digits and _ . -", values.as_word(_TEXT), 256)
 
 
@@ -89,8 +108,9 @@ def without_secrets(options: Mapping[str, object]) -> dict[str, object]:
     public = dict(options)
     if isinstance(environment := options.get("environment"), Mapping):
         public["environment"] = dict.fromkeys(environment, "")
-    if isinstance(command := options.get("command"), tuple):
-        public["command"] = tuple(map(without_password, command))
+    for option in ("command", "worker_health_command"):
+        if isinstance(command := options.get(option), tuple):
+            public[option] = tuple(map(without_password, command))
     if isinstance(queue := options.get("queue"), Queue):
         public["queue"] = queue.without_secrets().as_table()
     return public

@@ -89,6 +89,10 @@ SCOPES: Mapping[str, Scope] = {
     "working_directory": _PROGRAM,
     "stop_signal": _PROGRAM,
     "idle_seconds": _PROGRAM,
+    "worker_health_command": Scope(_NOT_VM, not_in_cloud=_CONTAINERS),
+    "worker_health_seconds": Scope(
+        _NOT_VM, need=Need(lambda target: target.worker_health_command, "without `worker_health_command`")
+    ),
     "exit_codes": Scope(_NOT_VM, instead={Engine.VM: "have the machine write a shutdown message"}),
     "mounts": Scope(not_in_cloud=(*_CONTAINERS, Engine.VM)),
     "tmp_binds": Scope(_CONTAINERS, instead={Engine.PROCESS: "list writable directories in mounts"}),

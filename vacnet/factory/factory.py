@@ -48,7 +48,7 @@ from vacnet.factory.excess_load import ExcessLoad
 from vacnet.factory.health.conditions import ConditionWatch
 from vacnet.factory.health.crashes import CrashWatch
 from vacnet.factory.health.drift import DriftWatch
-from vacnet.factory.health.kills import watch_kills
+from vacnet.factory.health.machines import watch_machines
 from vacnet.factory.health.target_files import watch_target_files
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity
@@ -332,7 +332,7 @@ class Factory:
             self._conditions.run(),
             self._drift.run(),
             self._rollouts.run(self._targets),
-            watch_kills(self._agent, self._manager.kills, self._warnings),
+            watch_machines(self._agent, self._manager, self._warnings),
             watch_target_files(self._agent, self._sources, self._host, self._orders.tell_agent),
             self._host.follow_clock(partial(deadline_at, self._orders), self._apply_orders),
             feed_watchdog(self._status),

@@ -7,12 +7,13 @@ The rest of this package knows engines only as a `Driver`. The protocols are imp
 from __future__ import annotations
 
 import enum
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
 import msgspec
 
+from vacnet.api.space import WorkerHealth
 from vacnet.config.model import Model, Target
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem, ProblemError
@@ -79,6 +80,25 @@ class StopSignal(msgspec.Struct, frozen=True):
     reaction: Reaction
 
 
+CHECK_OUTPUT_BYTES = 4096
+
+
+class CheckResult(msgspec.Struct, frozen=True):
+    """How one run of a health check has ended."""
+
+    exit_code: int | None
+    """None if it took too long."""
+    output: str
+    """At most its last `CHECK_OUTPUT_BYTES`."""
+
+
+class ImageCheck(msgspec.Struct, frozen=True):
+    """What an engine says about the `HEALTHCHECK` of a container's image."""
+
+    verdict: WorkerHealth
+    last: CheckResult | None = None
+
+
 class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The current state of one of this factory's machines, as reported by its engine."""
 
@@ -95,6 +115,7 @@ class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
     ended_wall: float | None = None
     exit_code: int | None = None
     stop_signal: StopSignal | None = None
+    image_check: ImageCheck | None = None
     out_of_memory: bool = False
     memory_used_bytes: int = 0
     memory_limit_bytes: int = 0
@@ -193,6 +214,18 @@ class RunsProcesses(Protocol):
 
     def process_tree(self, machine_id: str) -> ProcessTree | None:
         """Return None unless the machine is running, and we can see its processes. May block."""
+
+
+@runtime_checkable
+class RunsChecks(Protocol):
+    """A driver that can run a command inside a running machine."""
+
+    async def run_check(self, machine_id: str, command: Sequence[str], seconds: float) -> CheckResult:
+        """Run a command with the worker's user, variables and directory, and kill it after `seconds`.
+
+        Raises:
+            UnavailableError: it could not be run, through no fault of the command or the worker.
+        """
 
 
 class NoDriver:

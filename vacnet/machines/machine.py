@@ -18,8 +18,9 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import Event as AgentEvent
 from vacnet.agent.events import Notify, RoomFreed
+from vacnet.api.space import WorkerHealth
 from vacnet.config.model import Model, Proof, Target
-from vacnet.machines.driver import MachineStatus, Reaction, StopSignal
+from vacnet.machines.driver import ImageCheck, MachineStatus, Reaction, StopSignal
 from vacnet.machines.lifecycle import Event, State
 from vacnet.machines.meter import Meter
 from vacnet.machines.spec import Clock, Epilogs, HostIdentity, LeaveRequest, Prologs, Sources, Spec
@@ -84,6 +85,14 @@ class Heartbeat(msgspec.Struct):
             patience = min(target.fizzle_seconds, target.heartbeat_seconds or target.fizzle_seconds)
             return NOT_CREATED if self.silent_seconds >= patience else ""
         return NOT_UPDATED if 0 < target.heartbeat_seconds < self.silent_seconds else ""
+
+
+class Health(msgspec.Struct, frozen=True):
+    """What is shown of a machine's health check; see `health`."""
+
+    verdict: WorkerHealth | None = None
+    failure: str = ""
+    by_image: bool = False
 
 
 class Now(msgspec.Struct, frozen=True, kw_only=True):
@@ -180,7 +189,9 @@ class Machine(msgspec.Struct, kw_only=True):
     engine_asked: bool = False
     """This factory has told the engine to ask it to leave."""
     stop_signal: StopSignal | None = None
-    """As its engine last reported it."""
+    image_check: ImageCheck | None = None
+    """Both as its engine last reported them."""
+    health: Health = Health()
     changed_at_poll: int = 0
     """Polls with a lower serial number began before the last change to the machine, so they are outdated."""
     heartbeat: Heartbeat = msgspec.field(default_factory=Heartbeat)

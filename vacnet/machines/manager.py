@@ -23,6 +23,7 @@ from vacnet.gossip.rows import initial_window
 from vacnet.machines import directory
 from vacnet.machines.driver import Driver, NoDriver
 from vacnet.machines.expiry import Expiry
+from vacnet.machines.health import HealthChecks
 from vacnet.machines.kills import Kills
 from vacnet.machines.lifecycle import Event, State
 from vacnet.machines.machine import AVOIDED_SECONDS, Machine, MachineContext, MachineEvent
@@ -125,6 +126,7 @@ class MachineManager:
         self.kills = Kills(self._context)
         self._context.note_kills = self.kills.note
         self._workers = Workers(self._context)
+        self.health = HealthChecks(self._workers, self._context)
         self._expiry = Expiry(self._context)
         self._is_disk_low = is_disk_low
         self._reconcilers = [self._reconciler(driver) for driver in drivers]
@@ -154,6 +156,7 @@ class MachineManager:
         for machine in unfinished:
             machine.known_to_agent = True
         await self.kills.load(self._unfinished_ids())
+        await self.health.load()
         await self._resume_epilogs({machine.spec.id for machine in unfinished})
         return (*map(describe_unfinished, unfinished), *await self._ended_in_newest_windows())
 
@@ -195,6 +198,7 @@ class MachineManager:
         )
         async with asyncio.TaskGroup() as group:
             self._workers.run_in(group)
+            group.create_task(self.health.run())
             for reconciler in self._reconcilers:
                 group.create_task(reconciler.run())
             for seconds, do in rounds:

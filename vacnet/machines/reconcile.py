@@ -100,7 +100,7 @@ class Reconciler:
             self.may_miss_machines = not getattr(error, "not_installed", False)
             self._end_abandoned_machines()
             for worker in self._workers.on(self.driver):
-                worker.machine.out_of_sight = self.driver.remote
+                worker.machine.out_of_sight, worker.machine.image_check = self.driver.remote, None
             return
         self._answered_at = self._context.clock.boottime()
         self._take_over(listed)
@@ -112,6 +112,7 @@ class Reconciler:
                 self._learn_gpus(worker.machine, status)
             if status is not None and status.running and worker.machine.final_status is None:
                 worker.machine.stop_signal = status.stop_signal
+                worker.machine.image_check = status.image_check
             if status is None or not status.start_unconfirmed:
                 worker.post(_event(status, serial))
         unknown = [status for status in listed.values() if self._workers.by_id(status.machine_id) is None]

@@ -260,6 +260,9 @@ def machine_state(machine: Machine, now: Now) -> MachineState:
         leave_for=spec.leave.waiting_target if spec.leave else "",
         leave_reason=machine.leave_reason,
         grace_seconds=float(target.grace_seconds),
+        health=machine.health.verdict or "",
+        health_by_image=machine.health.by_image,
+        health_output=machine.health.failure,
     )
 
 

@@ -82,6 +82,10 @@ LACKS = {
         f'[targets.sim]\nmachine_model = "process"\nuser_data = "/bin/sh"\n{WAY_BACK}',
     ),
     "metadata.no-tls": ("metadata.url", WORKER + PLAIN_PROXY),
+    "openstack.health-check": (
+        "targets.sim",
+        f'{WORKER}min_machines_running = 1\nworker_health_command = "true"\n{WAY_BACK}',
+    ),
     "openstack.not-as-is": ("targets.sim", f'{WORKER}machine_model = "apptainer"\n{WAY_BACK}'),
     "openstack.cannot-set": ("targets.sim", f'{WORKER}environment = ["a.b=two\\nlines"]\n{WAY_BACK}'),
     "variable.not-set": ("targets.sim", f'{WORKER}environment = ["A=${{B}}"]\n{WAY_BACK}'),

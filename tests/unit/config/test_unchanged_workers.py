@@ -86,6 +86,8 @@ BAD_VALUES = {
     "other broker": "queue = { kind = 'rq', url = 'amqp://:hunter2@broker' }",
     "slash in password": "queue = { kind = 'rq', url = 'redis://:12/hunter2@broker' }",
     "database by name": "queue = { kind = 'rq', url = 'redis://broker/hunter2' }",
+    "blank check": "worker_health_command = ' '",
+    "check in two lines": "worker_health_command = ['CMD-SHELL', 'ping', 'hunter2']",
     "no name": "queue = { kind = 'bullmq', url = 'redis://broker' }",
     "management": "queue = { kind = 'celery', url = 'amqp://broker', management_url = 'broker:15672' }",
 }
@@ -107,12 +109,29 @@ CONTRADICTIONS = {
     "target.idle-and-find-work": f"{COMMAND}{COUNT}find_work_seconds = 60",
     "target.minimum-not-long-running": f"{COMMAND}{MINIMUM}idle_seconds = 0",
     "target.max-below-min": f"{COMMAND}{MINIMUM}max_machines_running = 1",
+    "target.check-on-vm": f"{VM}worker_health_command = 'true'",
+    "target.check-not-long-running": f"{COMMAND}worker_health_command = 'true'",
 }
 
 
 @pytest.mark.parametrize("code", CONTRADICTIONS)
 def test_options_that_contradict_each_other_are_refused(code):
     assert refusal(CONTRADICTIONS[code]).code == code
+
+
+@pytest.mark.parametrize(
+    ("written", "command"),
+    [
+        ("'ping || exit 1'", ("/bin/sh", "-c", "ping || exit 1")),
+        ("['CMD-SHELL', 'A=1 ping']", ("/bin/sh", "-c", "A=1 ping")),
+        ("['CMD', 'ping', '-c', 1]", ("ping", "-c", "1")),
+        ("['ping', 'a b']", ("ping", "a b")),
+        ("['NONE']", ()),
+        ("''", ()),
+    ],
+)
+def test_a_health_check_can_be_written_as_in_compose(written, command):
+    assert target(f"{COMMAND}{MINIMUM}worker_health_command = {written}").worker_health_command == command
 
 
 def test_virtual_machines_cannot_have_a_minimum():

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import ApptainerSettings, ProcessSettings
 from vacnet.config.site import Settings
+from vacnet.drivers.apptainer.checks import HOME, container_launch
 from vacnet.drivers.apptainer.image_config import ImageConfig, read_image_config
 from vacnet.drivers.apptainer.images import ApptainerImages, FindFile, tmpdir
 from vacnet.drivers.base import launch_of, payload_variables, shorten
@@ -63,7 +64,6 @@ from vacnet.paths import exists
 from vacnet.problems import Problem
 
 PROGRAMS = ("apptainer", "singularity")
-HOME = "/home/payload"
 GPU_OPTIONS = {Maker.NVIDIA: "--nv", Maker.AMD: "--rocm"}
 FAILED = 255
 """Apptainer's exit code if it cannot start a container. Its last line says why."""
@@ -83,6 +83,7 @@ class ApptainerDriver(ProcessDriver):
 
     name = "apptainer"
     models = frozenset({Model.APPTAINER})
+    _check_launch = staticmethod(container_launch)
 
     def __init__(
         self,

@@ -170,6 +170,13 @@ class Api(docker.api.APIClient):
             self._raise_for_status(answer)  # type: ignore[attr-defined] # the same
             yield from split_frames(answer.iter_content(READ_BYTES))
 
+    def exec_frames(self, command: str, seconds: float) -> Iterator[bytes]:
+        """Start what `exec_create` has returned, and yield its output, which may pause for `seconds`."""
+        address = self._url("/exec/{0}/start", command)  # type: ignore[attr-defined] # not in the stubs
+        with self._post_json(address, {"Detach": False}, stream=True, timeout=seconds) as answer:  # type: ignore[attr-defined] # the same
+            self._raise_for_status(answer)  # type: ignore[attr-defined] # the same
+            yield from split_frames(answer.iter_content(READ_BYTES))
+
     @contextmanager
     def following(self, filters: Json) -> Iterator[CancellableStream[Json]]:
         """Open a stream of events until the end of the block. Another thread may close the stream earlier."""

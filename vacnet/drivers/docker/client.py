@@ -36,6 +36,7 @@ from vacnet.drivers.base import (
 )
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
+from vacnet.tasks import in_own_thread
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -94,6 +95,10 @@ class DockerClient:
         """
         async with self._slow_slots:
             return await self._send_from(self._slow, request, self.timeouts.make_seconds)
+
+    def begin(self, request: Callable[[Api], T]) -> asyncio.Future[T]:
+        """Send a long request that has its own timeout, without taking a thread from others; see `ask`."""
+        return in_own_thread(lambda: self._send(request), "docker-long")
 
     async def _send_from(self, threads: ThreadPool, request: Callable[[Api], T], seconds: float) -> T:
         try:

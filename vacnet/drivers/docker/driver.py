@@ -21,6 +21,7 @@ from vacnet.config.model import Model
 from vacnet.config.sections import DockerSettings
 from vacnet.config.site import Settings
 from vacnet.drivers.base import RefusalError
+from vacnet.drivers.docker.checks import ContainerChecks
 from vacnet.drivers.docker.client import (
     CONFLICT,
     CONNECTED,
@@ -53,7 +54,7 @@ from vacnet.drivers.engine import PAUSED, EngineDriver, Stuck
 from vacnet.drivers.host import CVMFS
 from vacnet.drivers.process.leaving import POLL_SECONDS, signal_number
 from vacnet.machines import directory
-from vacnet.machines.driver import MachineStatus, ProcessTree, UnavailableError, Usage
+from vacnet.machines.driver import CheckResult, MachineStatus, ProcessTree, UnavailableError, Usage
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem
 from vacnet.throttle import Throttle
@@ -120,6 +121,7 @@ class DockerDriver(EngineDriver[Container]):
         self._monitor = Monitor(self._machines)
         self._logs = ConsoleLogs(self._machines)
         self._events = ContainerEvents(self._client, factory, self._handle)
+        self._checks = ContainerChecks(self._client)
         self._signalled: set[str] = set()
         """Containers to which we have sent a signal."""
         self._throttle = Throttle()
@@ -247,6 +249,7 @@ class DockerDriver(EngineDriver[Container]):
         if unseen and (killed := await asyncio.to_thread(kill_orphans, container.id)):
             log.warning("docker.orphans-ended", id=container.machine_id, processes=killed)
         self._signalled.discard(container.id)
+        self._checks.drop(container.id)
 
     async def _remove_files(self, machine_id: str) -> None:
         with suppress(OSError):  # tried again when the machine's directory expires
@@ -336,6 +339,11 @@ class DockerDriver(EngineDriver[Container]):
         container = self._objects.get(machine_id)
         cgroups = cgroups_of(container.pid, container.id) if container else []
         return ProcessTree(container.pid, cgroups) if container and cgroups else None
+
+    async def run_check(self, machine_id: str, command: Sequence[str], seconds: float) -> CheckResult:
+        """See `RunsChecks`."""
+        container = self._objects.get(machine_id) or (await self._list_objects()).get(machine_id)
+        return await self._checks.run(container, command, seconds)
 
     # --- events -------------------------------------------------------------------------------
 

@@ -45,11 +45,12 @@ import structlog
 from vacnet.drivers.base import FACTORY_LABEL, machine_id_from_labels
 from vacnet.drivers.docker.client import RESTART_IF_PERSISTS, json_object
 from vacnet.drivers.docker.create import DISK_LABEL
+from vacnet.drivers.docker.image_check import parse_image_check
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, EngineObject, Stuck
 from vacnet.drivers.process.handlers import judge_signal
 from vacnet.drivers.process.leaving import signal_number
 from vacnet.drivers.process.processes import FILE_TOO_LARGE, SIGNAL_BASE
-from vacnet.machines.driver import MachineStatus, Usage
+from vacnet.machines.driver import ImageCheck, MachineStatus, Usage
 from vacnet.machines.machine import NEVER_STARTED, REBOOTED
 from vacnet.machines.spec import LABEL_PREFIX
 from vacnet.problems import Problem
@@ -105,6 +106,7 @@ class Container(EngineObject):
     """True if the engine would restart it after its end, because somebody changed its restart policy."""
     start_unconfirmed: bool = False
     """True if it was listed as created, and no inspection has been answered since."""
+    image_check: ImageCheck | None = None
 
     def __str__(self) -> str:
         """Return the name for messages, with the id as ``docker ps`` shows it."""
@@ -158,6 +160,7 @@ def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
         layer=Path(str(upper)) if upper else None,
         volumes=tuple(Path(str(mount["Source"])) for mount in mounts),
         restarts=json_object(host, "RestartPolicy").get("Name") not in {None, "", "no"},
+        image_check=parse_image_check(state),
     )
 
 
@@ -383,6 +386,7 @@ def describe(container: Container, evidence: ContainerEvidence) -> MachineStatus
         start_unconfirmed=container.start_unconfirmed,
         started_wall=container.started_wall,
         memory_limit_bytes=container.memory_limit_bytes,
+        image_check=container.image_check,
         stop_signal=judge_signal(evidence.signalled, number, container.exit_code, ended_wall),
         **({} if container.running else _ending_fields(container, evidence)),
     )

@@ -468,6 +468,14 @@ def why_unfit(target: Target, settings: OpenStackSettings) -> Problem | None:
         what = ", ".join(used) or "an image's own command"
         remedy = "set machine_model to docker, or run the target only on other factories"
         return Problem("openstack.not-as-is", f"in a cloud, only Docker containers support {what}", remedy)
+    return _why_out_of_reach(target)
+
+
+def _why_out_of_reach(target: Target) -> Problem | None:
+    """Return what a target needs that only a machine on the factory's own host can have."""
+    if target.worker_health_command:
+        text = "the target has worker_health_command, but vacnet cannot run a command inside a server"
+        return Problem("openstack.health-check", text, "remove it, or run the target only on other factories")
     if target.mounts:
         text = "the target has mounts, but a server cannot see directories of this host"
         return Problem("openstack.mounts", text, "remove mounts, or run the target only on other factories")

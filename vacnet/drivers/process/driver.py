@@ -14,12 +14,10 @@ import asyncio
 import contextlib
 import errno
 import os
-import select
-from collections.abc import AsyncIterator, Callable, Container, Mapping
+from collections.abc import AsyncIterator, Callable, Container, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
-import msgspec
 import structlog
 from msgspec.structs import replace
 
@@ -28,13 +26,30 @@ from vacnet.config.sections import ProcessSettings
 from vacnet.config.site import Settings
 from vacnet.drivers.base import FACTORY_LABEL, FailureLog, HangSafeReader, Locks, file_error, launch_of
 from vacnet.drivers.host import check_directories
-from vacnet.drivers.process import limits, prepare, processes, services, status, supervisor, system_calls
+from vacnet.drivers.process import (
+    checks,
+    limits,
+    prepare,
+    processes,
+    services,
+    status,
+    supervisor,
+    system_calls,
+)
 from vacnet.drivers.process.by_hand import equivalent_command
+from vacnet.drivers.process.exits import Exits
 from vacnet.drivers.process.fork_client import ForkServer
 from vacnet.drivers.process.ordinary import keeps_home
 from vacnet.drivers.process.plan import EngineFolder, Plan
 from vacnet.drivers.process.prepare import Capabilities, Command
-from vacnet.machines.driver import MachineStatus, ProcessTree, StartFailedError, UnavailableError, Usage
+from vacnet.machines.driver import (
+    CheckResult,
+    MachineStatus,
+    ProcessTree,
+    StartFailedError,
+    UnavailableError,
+    Usage,
+)
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem
 from vacnet.record.disk_full import file_remedy
@@ -64,6 +79,7 @@ class ProcessDriver:
     undeleted: frozenset[str] = frozenset()
     guard_seconds = 30.0
     """How often to check the disk usage of machines, and their memory if no cgroup limits it."""
+    _check_launch = staticmethod(checks.plain_launch)
 
     def __init__(self, settings: ProcessSettings, state_directory: Path, factory: str) -> None:
         """Manage the machines in `machines/<id>` of `state_directory` that have the label of `factory`."""
@@ -341,6 +357,10 @@ class ProcessDriver:
             return None
         return ProcessTree(folder.number("pid"), folder.plan["cgroups"])
 
+    async def run_check(self, machine_id: str, command: Sequence[str], seconds: float) -> CheckResult:
+        """See `RunsChecks`."""
+        return await checks.run_check(self._machines / machine_id, command, seconds, self._check_launch)
+
     # --- limits -------------------------------------------------------------------------------
 
     async def _guard(self) -> None:
@@ -373,13 +393,6 @@ class ProcessDriver:
         self._fork_server.close()
 
 
-class WatchedSupervisor(msgspec.Struct, frozen=True):
-    """A running supervisor."""
-
-    machine: MachineStatus
-    ended: asyncio.Event
-
-
 def _check_pidfds() -> None:
     """Raise `UnavailableError` if the kernel gives no pidfds: a machine would start, but never stop."""
     try:
@@ -389,65 +402,6 @@ def _check_pidfds() -> None:
             text = f"this host cannot watch or stop processes ({error.strerror})"
             remedy = "use Linux 5.3 or newer, and allow pidfd_open in any seccomp filter of the factory"
             raise UnavailableError("process.no-pidfd", text, remedy) from error
-
-
-class Exits:
-    """Watches supervisors through pidfds, which report the end of a process within a millisecond."""
-
-    def __init__(self, describe: Callable[[EngineFolder], MachineStatus]) -> None:
-        self._describe = describe
-        self._ended: asyncio.Queue[str] = asyncio.Queue()
-        self._watched: dict[str, WatchedSupervisor] = {}
-        self._handles: dict[int, str] = {}
-        self._poll = select.epoll()
-
-    def watch(self, folder: EngineFolder) -> asyncio.Event:
-        """Watch a machine's supervisor, and return an event that is set once the supervisor has ended."""
-        machine = folder.plan["machine"]
-        if machine in self._watched:
-            return self._watched[machine].ended
-        event = asyncio.Event()
-        # A supervisor that has recorded the end may linger, and its machine would be listed after a removal.
-        handle = (
-            None if folder.finished else processes.open_process(folder.number("pid"), folder.number("start"))
-        )
-        if handle is None:
-            event.set()
-            self._ended.put_nowait(machine)
-            return event
-        if not self._watched:
-            asyncio.get_running_loop().add_reader(self._poll, self.collect)
-        self._watched[machine] = WatchedSupervisor(self._describe(folder), event)
-        self._handles[handle] = machine
-        self._poll.register(handle, select.EPOLLIN)
-        return event
-
-    def running(self) -> dict[str, MachineStatus]:
-        """Return the machines whose supervisors are running."""
-        self.collect()
-        return {machine_id: watched.machine for machine_id, watched in self._watched.items()}
-
-    def collect(self) -> None:
-        """Report the supervisors that have ended since the last call."""
-        for handle, _ in self._poll.poll(0):
-            machine = self._handles.pop(handle)
-            os.close(handle)
-            self._watched.pop(machine).ended.set()
-            self._ended.put_nowait(machine)
-
-    async def events(self) -> AsyncIterator[str]:
-        while True:
-            yield await self._ended.get()
-
-    def close(self) -> None:
-        if self._poll.closed:
-            return
-        asyncio.get_running_loop().remove_reader(self._poll)
-        for handle in self._handles:
-            os.close(handle)
-        self._watched.clear()
-        self._handles.clear()
-        self._poll.close()
 
 
 async def _settle(directory: Path) -> EngineFolder | None:

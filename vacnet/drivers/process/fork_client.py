@@ -27,9 +27,16 @@ _ENVIRONMENT = ("LD_LIBRARY_PATH",)
 _PROGRAM = """
 import sys
 sys.path.insert(0, sys.argv.pop())
-from vacnet.drivers.process.supervisor import main
+from {module} import main
 main()
 """
+
+
+def small_python(module: str, *words: str) -> tuple[list[str], dict[str, str]]:
+    """Return the command and variables that run `main` of a module in an interpreter that loads little."""
+    flags, root = ("-I", "-S", "-B", "-X", "no_debug_ranges"), str(Path(vacnet.__file__).parent.parent)
+    variables = {name: os.environ[name] for name in _ENVIRONMENT if name in os.environ}
+    return [sys.executable, *flags, "-c", _PROGRAM.format(module=module), *words, root], variables
 
 
 class ForkServer:
@@ -97,14 +104,13 @@ class ForkServer:
     def _start(self) -> socket.socket:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setblocking(False)  # noqa: FBT003 (socket's own signature)
-        root = str(Path(vacnet.__file__).parent.parent)
-        flags = ("-I", "-S", "-B", "-X", "no_debug_ranges")
+        command, variables = small_python("vacnet.drivers.process.supervisor", str(theirs.fileno()))
         with theirs:
             self._process = subprocess.Popen(  # noqa: S603 (all arguments are ours)
-                [sys.executable, *flags, "-c", _PROGRAM, str(theirs.fileno()), root],
+                command,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
-                env={name: os.environ[name] for name in _ENVIRONMENT if name in os.environ},
+                env=variables,
                 pass_fds=(theirs.fileno(),),
                 start_new_session=True,
                 cwd="/",

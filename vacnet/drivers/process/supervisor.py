@@ -181,6 +181,7 @@ class Supervisor:
                 "environment": self.plan["environment"],
                 "directory": "",
             }
+        os.open(processes.PRIVATE, os.O_RDONLY, dir_fd=self.folder)  # stays open for `checks.given_variables`
         os.unlink(processes.PRIVATE, dir_fd=self.folder)
         return private  # type: ignore[return-value]  # our own file
 

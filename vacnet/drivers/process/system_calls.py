@@ -3,8 +3,8 @@
 A Python has only the calls that were known where it was compiled. conda-forge compiles for Linux 3.10, so its
 builds lack newer calls on every host. Supervisors import this file, so it imports nothing large.
 
-Sources: mount(2), prctl(2), pidfd_getfd(2), pidfd_open(2), pidfd_send_signal(2), setns(2), syscall(2),
-unshare(2).
+Sources: capset(2), mount(2), prctl(2), pidfd_getfd(2), pidfd_open(2), pidfd_send_signal(2), setns(2),
+syscall(2), unshare(2).
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ _SET_SECUREBITS = 28
 _SET_CHILD_SUBREAPER = 36
 _SET_NO_NEW_PRIVS = 38
 _NO_SETUID_FIXUP = 4
+_CAPABILITY_VERSION = 0x20080522
 
 # The same on all architectures but Alpha and MIPS. The C library has these functions only since glibc 2.36.
 _PIDFD_SEND_SIGNAL = 424
@@ -87,6 +88,11 @@ def give_up_new_privileges() -> None:
 def keep_capabilities() -> None:
     """Keep root's capabilities when we change the user, until we enter another user name space."""
     _call_prctl(_SET_SECUREBITS, _NO_SETUID_FIXUP)
+
+
+def drop_capabilities() -> None:
+    header, none = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0), (ctypes.c_uint32 * 6)()
+    _checked(_libc.capset(header, none), "capset")
 
 
 def set_name(name: str) -> None:
