@@ -84,7 +84,7 @@ LACKS = {
     "metadata.no-tls": ("metadata.url", WORKER + PLAIN_PROXY),
     "openstack.health-check": (
         "targets.sim",
-        f'{WORKER}min_machines_running = 1\nworker_health_command = "true"\n{WAY_BACK}',
+        f'{WORKER}target_share = 1\nmin_machines_running = 1\nworker_health_command = "true"\n{WAY_BACK}',
     ),
     "openstack.not-as-is": ("targets.sim", f'{WORKER}machine_model = "apptainer"\n{WAY_BACK}'),
     "openstack.cannot-set": ("targets.sim", f'{WORKER}environment = ["a.b=two\\nlines"]\n{WAY_BACK}'),
