@@ -283,6 +283,11 @@ local SHAPES = {
         { "health", "str" },
         { "health_by_image", "bool" },
         { "health_output", "str" },
+        { "worker_state", "str" },
+        { "jobs_running", "int" },
+        { "jobs_done", "int" },
+        { "jobs_failed", "int" },
+        { "memory_used_bytes", "int" },
     },
     Detail = {
         { "name", "str" },

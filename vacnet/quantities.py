@@ -15,6 +15,7 @@ _UNITS = ((DAY, "d", HOUR, "h"), (HOUR, "h", MINUTE, "m"), (MINUTE, "m", 1, "s")
 _SIZES = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _KIBI = 1024
 _NUMBER_WORDS = ("no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten")
+_TWO_DIGITS = 10
 _THREE_DIGITS = 100
 
 
@@ -51,6 +52,12 @@ def plural(count: int, noun: str) -> str:
         return f"1 {noun}"
     ies = noun.endswith("y") and noun[-2:-1] not in "aeiou"
     return f"{count} {noun[:-1]}ies" if ies else f"{count} {noun}s"
+
+
+def short_size(count_bytes: float) -> str:
+    """Return a size in at most five characters, for narrow columns: `1.9G`, `512M`, `43M`."""
+    number, unit = size(count_bytes).split()
+    return f"{number if float(number) < _TWO_DIGITS else round(float(number))}{unit[0]}"
 
 
 def size(count_bytes: float) -> str:

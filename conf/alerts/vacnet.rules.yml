@@ -123,6 +123,18 @@ groups:
             jobs do not start, or workers are missing (condition: {{ $labels.about }})
           runbook: >-
             `vacnet health --space` on any host shows which target is affected, and what to do.
+      - alert: VacnetWorkersStuck
+        expr: vacnet_problems{about=~"workers|leaving"} > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            workers on {{ $labels.instance }} stay stuck or unhealthy, or do not leave when asked
+          runbook: >-
+            `vacnet health` on {{ $labels.instance }} names the workers, and says what to do. `vacnet machines`
+            shows what each worker does. vacnet replaces stuck and unhealthy workers by itself, so the cause
+            is probably one that new workers have too, such as a database that is down.
       - alert: VacnetMachinesFail
         expr: >-
             sum by (instance, target) (increase(vacnet_machines_ended_total{outcome="error"}[1h]))

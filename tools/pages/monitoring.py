@@ -8,7 +8,8 @@ from typing import Final, NamedTuple
 
 from tools.pages.markdown import ROOT, table, with_blocks
 from vacnet.api.conditions import CONDITION_KINDS
-from vacnet.factory.metrics import DECISION_DESCRIPTION, DECISIONS, METRICS
+from vacnet.factory.metrics import METRICS
+from vacnet.factory.scrape import DECISION_DESCRIPTION, DECISIONS
 
 RULES: Final = ROOT / "conf/alerts/vacnet.rules.yml"
 PLACEHOLDERS: Final[Mapping[str, str]] = {

@@ -323,6 +323,11 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "health": ("word", "`starting`, `healthy` or `unhealthy`; empty without a check, or if unknown"),
         "health_by_image": ("", "the check is the image's own"),
         "health_output": ("text", "how the last check failed; empty if it passed"),
+        "worker_state": ("word", "what it does, such as `idle`, `busy` or `stuck`; empty if unknown"),
+        "jobs_running": ("", "the jobs that it runs now; nil if unknown"),
+        "jobs_done": ("", "the attempts that have ended in it, failed ones too; nil if unknown"),
+        "jobs_failed": ("", "the attempts that have failed in it; nil if unknown"),
+        "memory_used_bytes": ("", "the memory that counts against its limit; nil if unknown"),
     },
     "Detail": {"name": ("key", "words joined by dots"), "value": ("text", "only shown to people")},
     "Answer": {

@@ -12,6 +12,7 @@ import msgspec
 
 from vacnet.api.past_share import PastShare
 from vacnet.api.shortage import Minimum, Shortage
+from vacnet.api.workers import JobRates
 from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS
 from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem
@@ -149,6 +150,12 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     shortage: Shortage | None = None
     """What this host lacks, if the target needs a machine for its counted jobs or its minimum, and no host
     has room. Otherwise null, and with `--peer`."""
+    jobs: JobRates | None = None
+    """How its jobs are getting on. Null if neither its workers nor its queue tell."""
+    jobs_running: int | None = None
+    """The jobs that its workers report as running, without workers that are leaving. Null if none reports."""
+    workers_unreported: int = 0
+    """Its workers whose jobs are missing from `jobs_running`. 0 if that is null."""
 
     @property
     def is_held_in_space(self) -> bool:
@@ -290,6 +297,16 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the check is the image's `HEALTHCHECK`, which does not cause the machine to be replaced."""
     health_output: str = ""
     """How the last check failed, with the end of its output, as one line. Empty if that check passed."""
+    worker_state: str = ""
+    """`idle`, `busy`, `paused`, `silent`, `blocked`, `stuck` or `unhealthy`. Empty if it is unknown."""
+    jobs_running: int | None = None
+    """The jobs that it runs now. Like the next two fields, null if it does not report them, or has ended."""
+    jobs_done: int | None = None
+    """The attempts that have ended in it, failed ones too."""
+    jobs_failed: int | None = None
+    memory_used_bytes: int | None = None
+    """How much of `memory_bytes` it used within the last 30 seconds, without inactive cached files. Null if
+    unmeasured, for a virtual machine, and unless it is running."""
 
     def is_called(self, text: str) -> bool:
         """Return whether a text is its id, its uuid, or its name with or without the domain."""

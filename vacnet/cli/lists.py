@@ -12,16 +12,25 @@ import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from vacnet.api.answers import ENDED_MAX, HISTORY_SECONDS_MAX, REMOTE_ENDED_MAX, History, Machines, SpaceState
+from vacnet.api.answers import (
+    ENDED_MAX,
+    HISTORY_SECONDS_MAX,
+    REMOTE_ENDED_MAX,
+    History,
+    Machines,
+    SpaceMachines,
+    SpaceState,
+)
 from vacnet.api.client import Client, ClientError
 from vacnet.api.space import FactoryState
 from vacnet.cli import output
-from vacnet.cli.app import FACTORY, LOCAL, NO_PEERS, TARGET, FactoryOptions, RemoteOptions
+from vacnet.cli.app import FACTORY, LOCAL, MACHINE, NO_PEERS, TARGET, FactoryOptions, RemoteOptions
 from vacnet.cli.hosts.reach import check_factory_name
 from vacnet.command_errors import CommandError, UsageError, suggest, suggest_similar
 from vacnet.config.text import PORT_DEFAULT, format_address, parse_address
 from vacnet.console.factories import by_name, factories_view
-from vacnet.console.machines import machines_view
+from vacnet.console.machine_details import details_view
+from vacnet.console.machines import machines_view, missing_hosts
 from vacnet.console.model import clean
 from vacnet.console.status_line import WaitingLine
 from vacnet.console.targets import targets_view
@@ -174,6 +183,8 @@ If the other factory falls silent, this host's factory gives up long before this
 
 
 def machines(
+    machine: Annotated[str | None, MACHINE] = None,
+    /,
     *,
     every: Annotated[bool, Parameter(name="--all")] = False,
     ended: Annotated[int, Parameter(validator=Number(gte=0, lte=ENDED_MAX))] = 0,
@@ -191,16 +202,22 @@ def machines(
     The kind of a worker is VM (virtual machine), DC (Docker), SC (Apptainer) or PR
     (process). The column `cpu` shows how busy the worker's processors have been
     since it started, and `recent` shows the same for the last few minutes.
+    `memory` shows the memory in use and its limit, as in 712M/2.0G, or only the
+    limit. If workers report to their broker, `worker` shows what each does and how
+    many jobs it runs, and `done` and `failed` count its jobs.
 
     Example: vacnet machines --ended 20
 
     Example: vacnet machines --space
+
+    Example: vacnet machines vac01-03
 
     Example: vacnet machines --factory vac02.example.org
 
     Example: vacnet machines --peer vac02.example.org --key observe.key
 
     Args:
+        machine: Show the details of the worker with this name or ID, on any host.
         every: Also show workers that have ended, up to the last 10000.
         ended: Also show this many workers that have ended. With --space, the number applies to each host.
         space: Show the workers of all live hosts.
@@ -215,6 +232,14 @@ def machines(
     ended = ENDED_MAX if every else ended
     with WaitingLine(f"querying {factory or 'the factory'}"):
         answer = _ask_for_machines(ended, factory, remote, options, space=space)
+    if machine is not None:
+        if not (factory or remote.peer or space or any(one.is_called(machine) for one in answer.machines)):
+            with WaitingLine("querying the other factories"):
+                answer = _ask_for_machines(ended, None, remote, options, space=True)
+        output.print_table(
+            _only_machine(answer, machine), lambda one: details_view(one, time.time()), options
+        )
+        return
     if not space:
         _warn_if_truncated(answer, ended, is_remote=bool(factory or remote.peer))
     output.print_table(answer, lambda state: machines_view(state, time.time()), options)
@@ -232,6 +257,18 @@ def _ask_for_machines(
     if factory is not None:
         return output.client_for(options, REMOTE_ANSWER_SECONDS).machines_of(factory, ended)
     return output.client_for(options).machines(ended)
+
+
+def _only_machine(answer: Machines, name: str) -> Machines:
+    if found := tuple(one for one in answer.machines if one.is_called(name)):
+        return msgspec.structs.replace(answer, machines=found)
+    missing = missing_hosts(answer, "") if isinstance(answer, SpaceMachines) else []
+    raise CommandError(
+        "machine.unknown",
+        "; ".join((f"no machine called {clean(name)!r} was found", *missing)),
+        "`vacnet machines --space` lists the machines, and --ended 20 adds some that have ended",
+        exit_code=Exit.NO_INPUT,
+    )
 
 
 def _warn_if_truncated(answer: Machines, wanted: int, *, is_remote: bool) -> None:

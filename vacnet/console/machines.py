@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -12,6 +12,7 @@ from vacnet import quantities
 from vacnet.api.answers import Machines, SpaceMachines
 from vacnet.api.history import EventState
 from vacnet.api.space import MachineState, WorkerHealth
+from vacnet.api.workers import WorkerState
 from vacnet.console import model
 from vacnet.console.host_names import as_ranges, common_domain, natural_key, short_name
 from vacnet.console.model import EMPTY, Cell, Column, Row, Span, Table, Tone, View, cell
@@ -24,6 +25,10 @@ MACHINE_COLUMNS = (
     Column(key="name", title="machine"),
     Column(key="target", title="target"),
     Column(key="state", title="state"),
+    Column(key="worker", title="worker", drop=1),
+    Column(key="done", title="done", right=True, drop=1),
+    Column(key="failed", title="failed", right=True, drop=1),
+    Column(key="health", title="health", drop=1),
     Column(key="processors", title="procs", right=True, drop=1),
     Column(key="kind", title="kind", drop=2),
     Column(key="ran", title="ran", right=True),
@@ -40,6 +45,7 @@ MACHINE_COLUMNS = (
 def _with_ended() -> tuple[Column, ...]:
     """Return the columns for a list with ended machines: the id comes first, because names are used again."""
     drop = {
+        **dict.fromkeys(("worker", "done", "failed", "health"), 1),
         "target": 10,
         "processors": 5,
         "kind": 6,
@@ -56,6 +62,17 @@ def _with_ended() -> tuple[Column, ...]:
 
 WITH_ENDED = _with_ended()
 HOST_COLUMN = Column(key="host", title="host", drop=1)
+WORKER_DROPS = {
+    key: drop
+    for drop, key in enumerate(
+        (
+            *("worker", "memory", "failed", "done", "health", "efficiency", "host", "ran", "processors"),
+            *("message", "left", "kind", "work", "recent", "id"),
+        ),
+        1,
+    )
+}
+"""The columns of a list of workers whose jobs or health are known, the most important first."""
 WHY_MISSING = {"remote.silent": "silent", "remote.too-much": "too many machines; use --factory"}
 LEAVING, OUTDATED = "leaving", "outdated"
 STATES: Mapping[str, Tone] = {
@@ -65,6 +82,20 @@ STATES: Mapping[str, Tone] = {
     State.STOPPING: Tone.WARN,
     State.ENDED: Tone.FAINT,
 }
+WORKER_STATES: Mapping[str, tuple[Tone, str]] = {
+    WorkerState.IDLE: (Tone.FAINT, "idle"),
+    WorkerState.BUSY: (Tone.PLAIN, "busy"),
+    WorkerState.PAUSED: (Tone.STRONG, "paused: it was told to take no jobs"),
+    WorkerState.SILENT: (Tone.WARN, "silent: its reports to the broker have ceased"),
+    WorkerState.BLOCKED: (
+        Tone.WARN,
+        "blocked: it starts no job, but tasks are reserved, as with a rate limit",
+    ),
+    WorkerState.STUCK: (Tone.BAD, "stuck: it starts no job, although jobs are waiting"),
+}
+"""The tone of each, and its words. The column `health` shows that a worker is unhealthy."""
+MEMORY_HIGH = 0.9
+"""The part of its limit from which a machine's memory is marked."""
 EFFICIENCY_LOW = 0.2
 """The CPU efficiency below which a machine is marked, because it hardly uses its processors."""
 EFFICIENCY_MARKED_AFTER_HOURS = 1.0
@@ -83,6 +114,7 @@ def machines_view(state: Machines, now: float) -> View:
     live = sorted((one for one in state.machines if one.ended is None), key=lambda one: natural_key(one.name))
     machines = (*live, *(one for one in state.machines if one.ended is not None))
     rows = tuple(machine_row(one, now) for one in machines)
+    columns = arranged(WITH_ENDED if any_ended else MACHINE_COLUMNS, live)
     asked = ""
     if state.asked_by:
         asked = f", as reported to {model.clean(state.asked_by)} {model.age(state.age_seconds)} ago"
@@ -90,10 +122,11 @@ def machines_view(state: Machines, now: float) -> View:
         facts=(
             model.title("machines of", state.factory),
             *(cell(f"{counts[name]} {name}") for name in (*STATES, OUTDATED, LEAVING) if counts[name]),
+            *_worker_counts(live),
             cell(f"at {model.clock(state.time)}{asked}", Tone.FAINT),
         ),
         warnings=model.staleness(state.factory, state.time, now),
-        tables=(Table(columns=WITH_ENDED if any_ended else MACHINE_COLUMNS, rows=rows, empty=NO_MACHINES),),
+        tables=(Table(columns=columns, rows=rows, empty=NO_MACHINES),),
     )
 
 
@@ -109,17 +142,35 @@ def _space_view(state: SpaceMachines, now: float) -> View:
         facts=(
             model.title("machines of", quantities.plural(state.counted, "host")),
             *(cell(f"{counts[name]} {name}") for name in (*STATES, OUTDATED, LEAVING) if counts[name]),
+            *_worker_counts(machines),
             model.seen_by(short_name(state.factory, domain), state.time),
         ),
         warnings=tuple(map(model.warning, missing_hosts(state, domain))),
         tables=(
             Table(
-                columns=(name, HOST_COLUMN, *columns),
+                columns=arranged((name, HOST_COLUMN, *columns), machines),
                 rows=tuple(machine_row(one, now, domain) for one in machines),
                 empty=NO_MACHINES,
             ),
         ),
     )
+
+
+def arranged(columns: tuple[Column, ...], machines: Sequence[MachineState]) -> tuple[Column, ...]:
+    """Return the columns for these machines: on a narrow terminal, what workers do is kept longest."""
+    if any(one.worker_state or one.health for one in machines):
+        drops = WORKER_DROPS
+    elif any(one.memory_used_bytes for one in machines):
+        drops = {"memory": 1}
+    else:
+        return columns
+    return tuple(one if one.uncut else replace(one, drop=drops.get(one.key, one.drop)) for one in columns)
+
+
+def _worker_counts(machines: Sequence[MachineState]) -> list[Cell]:
+    counts = Counter(one.worker_state for one in machines)
+    words = ", ".join(f"{counts[state]} {state}" for state in WorkerState if counts[state])
+    return [cell(f"({words})")] if words else []
 
 
 def missing_hosts(state: SpaceMachines, domain: str) -> list[str]:
@@ -142,12 +193,16 @@ def machine_row(machine: MachineState, now: float, domain: str = "") -> Row:
         "host": cell(model.clean(short_name(machine.factory, domain))),
         "target": cell(model.clean(machine.target)),
         "state": Cell((*state, Span(f" {sign.glyph}", sign.tone)) if sign else state),
+        "worker": _worker(machine),
+        "done": EMPTY if machine.jobs_done is None else cell(machine.jobs_done),
+        "failed": _failed(machine.jobs_failed),
+        "health": _health(machine),
         "processors": cell(machine.processors),
         "kind": cell(KIND_NAMES.get(machine.kind, machine.kind) if machine.stays else machine.kind),
         "ran": cell(quantities.duration(until - began)),
         "efficiency": _efficiency(machine, machine.cpu_efficiency),
         "recent": _efficiency(machine, machine.cpu_efficiency_recent),
-        "memory": cell(quantities.size(machine.memory_bytes)),
+        "memory": _memory(machine),
         "left": cell("" if machine.ended is not None else quantities.duration(machine.deadline - now)),
         "work": _work(machine),
         "message": _message(machine, now),
@@ -160,6 +215,53 @@ def _shown_state(machine: MachineState) -> str:
     if machine.state != State.RUNNING:
         return machine.state
     return LEAVING if machine.leave_reason else OUTDATED if machine.outdated else machine.state
+
+
+def _activity(machine: MachineState) -> str:
+    """Return a worker's state or, if it is unhealthy, what it does nevertheless."""
+    if machine.worker_state != WorkerState.UNHEALTHY:
+        return machine.worker_state
+    if machine.jobs_running is None:
+        return ""
+    return WorkerState.BUSY if machine.jobs_running else WorkerState.IDLE
+
+
+def _worker(machine: MachineState) -> Cell:
+    state, jobs = _activity(machine), f" {machine.jobs_running}" if machine.jobs_running else ""
+    return cell(model.clean(state) + jobs, WORKER_STATES.get(state, (Tone.PLAIN, ""))[0])
+
+
+def describe_work(machine: MachineState) -> str:
+    """Return what a worker does and has done; empty if nothing is known."""
+    state = _activity(machine)
+    counts = {"running": machine.jobs_running, "done": machine.jobs_done, "failed": machine.jobs_failed}
+    jobs = ", ".join(f"{count} {what}" for what, count in counts.items() if count is not None)
+    words = WORKER_STATES[state][1] if state in WORKER_STATES else state
+    return "; ".join(filter(None, (words, jobs and f"jobs: {jobs}")))
+
+
+def _failed(count: int | None) -> Cell:
+    return EMPTY if count is None else cell(count, Tone.STRONG if count else Tone.FAINT)
+
+
+def _health(machine: MachineState) -> Cell:
+    if machine.health_by_image and machine.health:
+        return cell(f"{model.clean(machine.health)} (image)", Tone.FAINT)
+    tone = Tone.BAD if machine.health == WorkerHealth.UNHEALTHY else Tone.PLAIN
+    return cell(model.clean(machine.health), tone)
+
+
+def _memory(machine: MachineState) -> Cell:
+    """Return the memory in use and its limit, or only the limit."""
+    used, limit = machine.memory_used_bytes, machine.memory_bytes
+    if used is None:
+        is_awaited = machine.stays and machine.ended is None  # the limit alone would look like its use
+        return cell(
+            f"{model.UNKNOWN}/{quantities.short_size(limit)}" if is_awaited else quantities.size(limit)
+        )
+    is_high = used >= MEMORY_HIGH * limit
+    text = f"{quantities.short_size(used)}/{quantities.short_size(limit)}"
+    return cell(f"!{text}", Tone.WARN) if is_high else cell(text)
 
 
 def _efficiency(machine: MachineState, efficiency: float | None) -> Cell:

@@ -20,10 +20,12 @@ from vacnet.console.bars import NO_INKS, Inks
 from vacnet.console.factories import NO_FACTORIES, HostLook, factory_legend, factory_row
 from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.host_status import status_rank
+from vacnet.console.jobs import job_facts
 from vacnet.console.model import Cell, Column, Span, Table, Tone, View, cell
 from vacnet.console.needs import needs_of
 from vacnet.console.targets import (
     TARGET_COLUMNS,
+    arranged,
     bar_scale,
     by_share,
     target_legend,
@@ -59,6 +61,7 @@ def space_view(
             model.NEW_LINE,
             *usage(state),
             machines_running(state),
+            *((model.NEW_LINE, *jobs) if (jobs := job_facts(targets)) else ()),
         ),
         warnings=(
             *model.staleness(state.factory, state.time, now),
@@ -67,7 +70,7 @@ def space_view(
         ),
         tables=(
             Table(
-                columns=TARGET_COLUMNS,
+                columns=arranged(TARGET_COLUMNS, targets),
                 rows=tuple(target_row(target, scale, late, inks) for target in targets),
                 empty=why_no_targets(state),
             ),

@@ -12,7 +12,7 @@ from vacnet.api.past_share import PLAIN_SHARES
 from vacnet.api.processors import of_whole_space
 from vacnet.api.rules import NO_JOB_KNOWN, Rule
 from vacnet.api.space import TargetState, Unscheduled
-from vacnet.console import model
+from vacnet.console import jobs, model
 from vacnet.console.bars import IN_USE, NO_INKS, Inks, target_bar
 from vacnet.console.host_names import common_domain, short_name
 from vacnet.console.model import EMPTY, STALE_SECONDS, Cell, Column, Row, Span, Table, Tone, View, cell
@@ -50,12 +50,13 @@ STATES: Mapping[str, str] = {
 NAME = Column(key="name", title="  target")
 HAS, DUE = Column(key="processors", title="has", right=True), Column(key="due", title="due", right=True)
 WAITING = Column(key="waiting", title="jobs waiting", short="waiting", drop=1)
+SHARE = Column(key="share", title="share", right=True)
 NOW = Column(key="now", title="now")
 PAST = Column(key="past", title="had/promised", right=True, drop=2)
 TARGET_COLUMNS = (
     *(NAME, HAS, DUE),
     Column(key="bar", width=8, width_max=24, drop=2),
-    *(PAST, WAITING),
+    *(PAST, jobs.DONE, jobs.FAILED, WAITING, jobs.OLDEST),
     Column(key="outcomes", title="outcomes", keep_end=True, width=9, width_max=OUTCOMES_SHOWN, drop=3),
     NOW,
 )
@@ -65,8 +66,7 @@ HERE = Column(key="here", title="here", drop=5, below=True, named_below=True, wi
 TARGET_LIST_COLUMNS = (
     NAME,
     Column(key="model", title="model", drop=3),
-    Column(key="share", title="share", right=True),
-    *(HAS, DUE, PAST, WAITING, NOW),
+    *(SHARE, HAS, DUE, PAST, jobs.DONE, jobs.FAILED, WAITING, jobs.OLDEST, NOW),
     Column(key="last", title="last outcome", drop=8),
     *(DETAIL, HERE),
 )
@@ -83,6 +83,17 @@ NO_TARGETS = (
 )
 NO_PIPE = "No targets, because pipes are unavailable (see above)."
 NO_GOOD_TARGET = "No usable targets (see the errors above)."
+
+
+def arranged(columns: tuple[Column, ...], targets: Iterable[TargetState]) -> tuple[Column, ...]:
+    """Return the columns for these targets: if there are figures of jobs, shares give way to them."""
+    if not any(one.jobs for one in targets):
+        return columns
+    changed = {
+        **{one.key: msgspec.structs.replace(one, drop=2) for one in (SHARE, DUE)},
+        WAITING.key: msgspec.structs.replace(WAITING, title=WAITING.short, right=True),
+    }
+    return tuple(changed.get(one.key, one) for one in columns)
 
 
 def target_legend() -> tuple[Cell, ...]:
@@ -118,7 +129,7 @@ def target_row(target: TargetState, scale: int, late_seconds: float, inks: Inks)
         "last": last,
         "here": cell(model.clean(target.here)),
     }
-    return Row(cells=cells | _numbers(target), stale=late_seconds > STALE_SECONDS)
+    return Row(cells=cells | jobs.job_cells(target) | _numbers(target), stale=late_seconds > STALE_SECONDS)
 
 
 def _last_outcome(target: TargetState) -> str:
@@ -160,10 +171,10 @@ def detail(target: TargetState) -> str:
 
 
 def waiting(target: TargetState) -> Cell:
-    """Return how many jobs wait, and for how long the queue has not been empty."""
+    """Return how many jobs wait, and without the age of the oldest, how long the queue has had jobs."""
     if not target.waiting:
         return EMPTY if target.waiting is None else cell(0, Tone.FAINT)
-    seconds = target.waiting_seconds
+    seconds = target.waiting_seconds if jobs.rates(target).oldest_seconds is None else None
     return Cell(
         (Span(str(target.waiting)), Span("" if seconds is None else f" for {duration(seconds)}", Tone.FAINT))
     )
@@ -208,9 +219,7 @@ def now_cell(target: TargetState) -> Cell:
         )
     if lack := _lack(target):
         return lack
-    text = STATES.get(target.state, model.clean(target.state))
-    if target.state == WindowState.OPEN and not target.machines_running + target.machines_starting:
-        text = "no machines"
+    text = _state_in_words(target)
     if target.spare and target.state in {WindowState.OPEN, WindowState.EMPTY}:
         is_idle = target.spare >= target.machines_running + target.machines_starting
         text = f"{target.spare} spare" if is_idle else f"{text}, {target.spare} spare"
@@ -219,6 +228,15 @@ def now_cell(target: TargetState) -> Cell:
     if target.rollout and target.rollout.outdated:
         text = f"{text}, {target.rollout.outdated} outdated"
     return cell(f"{text}, held here" if target.held_here else text)
+
+
+def _state_in_words(target: TargetState) -> str:
+    if target.state == WindowState.OPEN and not target.machines_running + target.machines_starting:
+        return "no machines"
+    if target.jobs_running and target.state in {WindowState.OPEN, WindowState.EMPTY}:
+        count = jobs.running(target)
+        return f"running {count} job{'' if count == '1' else 's'}"
+    return STATES.get(target.state, model.clean(target.state))
 
 
 def _lack(target: TargetState) -> Cell | None:
@@ -276,7 +294,7 @@ def targets_view(state: SpaceState, now: float, inks: Inks = NO_INKS, *, full: b
         warnings=(*model.staleness(state.factory, state.time, now), *map(model.warning, warnings)),
         tables=(
             Table(
-                columns=FULL_COLUMNS if full else TARGET_LIST_COLUMNS,
+                columns=FULL_COLUMNS if full else arranged(TARGET_LIST_COLUMNS, state.targets),
                 rows=tuple(target_row(target, 1, late, inks) for target in targets),
                 empty=why_no_targets(state),
             ),

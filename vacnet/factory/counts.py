@@ -13,7 +13,7 @@ from vacnet.factory.event_loop import EventLoop
 from vacnet.factory.health.conditions import conditions
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds
-from vacnet.factory.metrics import RecordCounts, Scrape, decision_histogram
+from vacnet.factory.scrape import RecordCounts, Scrape, decision_histogram
 from vacnet.factory.udp import Endpoint
 from vacnet.record.store import Record
 
@@ -45,5 +45,6 @@ class Counts(msgspec.Struct):
             counts=await self.in_record.latest(),
             events=self.events,
             queue_failures=self.queue_failures,
+            jobs={name: one.watch.of_workers for name, one in agent.scheduler.targets.items()},
             decisions=self.decisions,
         )

@@ -53,7 +53,6 @@ from vacnet.factory.health.target_files import watch_target_files
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity
 from vacnet.factory.logs import log_event
-from vacnet.factory.metrics import RecordCounts, counters
 from vacnet.factory.metrics_server import MetricsServer
 from vacnet.factory.past.recorder import Recorder
 from vacnet.factory.past.snapshots import Snapshots
@@ -68,6 +67,7 @@ from vacnet.factory.restrictions import Restrictions, deadline_at
 from vacnet.factory.revisions.images import Images
 from vacnet.factory.revisions.rollouts import Rollouts
 from vacnet.factory.revisions.watch import Revisions
+from vacnet.factory.scrape import RecordCounts, counters
 from vacnet.factory.settings import LAST_GOOD_SETTINGS, for_agent
 from vacnet.factory.shutdown import HostShutdown
 from vacnet.factory.site_commands.commands import SiteCommands

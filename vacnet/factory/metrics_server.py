@@ -21,7 +21,8 @@ from prometheus_client.registry import Collector
 from vacnet.config.site import Settings
 from vacnet.config.text import OFF, format_address, parse_address, resolver_problem
 from vacnet.factory.logs import log_failure
-from vacnet.factory.metrics import METRICS, Scrape
+from vacnet.factory.metrics import METRICS
+from vacnet.factory.scrape import Scrape
 from vacnet.ports import Port
 from vacnet.problems import Problem, ProblemError
 

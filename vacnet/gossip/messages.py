@@ -236,6 +236,11 @@ class WireMachine(Struct, array_like=True, frozen=True):
     health: Word = ""
     health_by_image: bool = False
     health_output: Annotated[str, Meta(max_length=constants.DETAIL_BYTES_MAX)] = ""
+    worker_state: Word = ""
+    jobs_running: U32 | None = None
+    jobs_done: U64 | None = None
+    jobs_failed: U64 | None = None
+    memory_used_bytes: U64 | None = None
 
 
 class WireDetail(Struct, array_like=True, frozen=True):

@@ -45,8 +45,22 @@ from vacnet.gossip.security import Reject, Rejected
 
 ANSWER_HEAD_BYTES = 24
 """Echo 9, topic 2, more 1, headers of three arrays 7, and some spare bytes."""
-TEXTS = ("id", "name", "target", "kind", "state", "outcome", "message", "health", "health_output")
-UNCHANGED = (*TEXTS, "processors", "proven", "ticket", "by_vacnet", "outdated", "health_by_image")
+TEXTS = (
+    "id",
+    "name",
+    "target",
+    "kind",
+    "state",
+    "outcome",
+    "message",
+    "health",
+    "health_output",
+    "worker_state",
+)
+UNCHANGED = (
+    *(*TEXTS, "processors", "proven", "ticket", "by_vacnet", "outdated", "health_by_image"),
+    *("jobs_running", "jobs_done", "jobs_failed", "memory_used_bytes"),
+)
 """Fields of a `MachineItem` that are the same on the wire."""
 ROWS_HEAD_BYTES = constants.BODY_BYTES_MAX - replication.PAGE_BYTES
 
@@ -156,6 +170,11 @@ def machine_to_wire(item: MachineItem, now: float) -> WireMachine:
         health=truncate(item.health, constants.WORD_BYTES_MAX),
         health_by_image=item.health_by_image,
         health_output=printable(item.health_output, constants.DETAIL_BYTES_MAX),
+        worker_state=truncate(item.worker_state, constants.WORD_BYTES_MAX),
+        jobs_running=None if item.jobs_running is None else clamp(item.jobs_running),
+        jobs_done=_to_optional_u64(item.jobs_done),
+        jobs_failed=_to_optional_u64(item.jobs_failed),
+        memory_used_bytes=_to_optional_u64(item.memory_used_bytes),
     )
 
 
@@ -194,6 +213,10 @@ def detail_from_wire(detail: WireDetail) -> Detail:
 def _check_texts(*texts: str) -> None:
     if not all(messages.is_printable(text, constants.DETAIL_BYTES_MAX) for text in texts):
         raise Rejected(Reject.DECODE)
+
+
+def _to_optional_u64(count: int | None) -> int | None:
+    return None if count is None else clamp(count, constants.U64_MAX)
 
 
 def _to_thousandths(share: float | None) -> int | None:

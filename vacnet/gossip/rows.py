@@ -419,6 +419,11 @@ class MachineItem(msgspec.Struct, frozen=True, kw_only=True):
     health: str = ""
     health_by_image: bool = False
     health_output: str = ""
+    worker_state: str = ""
+    jobs_running: int | None = None
+    jobs_done: int | None = None
+    jobs_failed: int | None = None
+    memory_used_bytes: int | None = None
 
 
 class Detail(msgspec.Struct, frozen=True):

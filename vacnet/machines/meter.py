@@ -20,10 +20,13 @@ class Meter(msgspec.Struct):
     oom_kills: int = 0
     is_below_limit: bool = False
     """As in `Usage`, at the last kill."""
+    memory_bytes: int | None = None
+    """At the last measurement; None if that has failed."""
     _samples: deque[tuple[float, float]] = msgspec.field(default_factory=deque)
 
     def sample(self, usage: Usage, now: float) -> None:
         """Add a measurement, ignoring its CPU time if that is lower than before or nothing was measured."""
+        self.memory_bytes = usage.memory_bytes or None
         self.memory_peak_bytes = max(self.memory_peak_bytes, usage.memory_bytes)
         if usage.oom_kills > self.oom_kills:
             self.oom_kills, self.is_below_limit = usage.oom_kills, usage.is_below_limit

@@ -263,7 +263,14 @@ def machine_state(machine: Machine, now: Now) -> MachineState:
         health=machine.health.verdict or "",
         health_by_image=machine.health.by_image,
         health_output=machine.health.failure,
+        memory_used_bytes=_memory_in_use(machine),
     )
+
+
+def _memory_in_use(machine: Machine) -> int | None:
+    """Return what counts against its limit. The size of QEMU's process does not say what a guest needs."""
+    is_guest = KIND_OF_MODEL[machine.spec.target.machine_model] == "VM"
+    return machine.meter.memory_bytes if machine.state is State.RUNNING and not is_guest else None
 
 
 def ended_machine_state(row: MachineRecord, factory: str, directory: str) -> MachineState:

@@ -22,6 +22,7 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.events import AgentSettings
 from vacnet.agent.members import members_of
+from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.conditions import START_OR_REMOVE, Topic
@@ -59,6 +60,7 @@ from vacnet.view.rollouts import is_outdated, rollout_of
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
 from vacnet.view.shortage import Shortages, minimum_of
 from vacnet.view.target_words import explain_shortage, explain_taking_back, explain_window, nobody_can_probe
+from vacnet.view.workers import with_jobs
 
 TOO_OLD = "its vacnet is too old to report why; run `vacnet space` there"
 WHY_THERE = "run `vacnet space` there to see why"
@@ -73,14 +75,23 @@ def view_of(agent: Agent, now: float) -> SpaceView:
 
 
 def with_marks(machines: Iterable[MachineState], agent: Agent) -> list[MachineState]:
-    """Mark a factory's machines that are proven by age or outdated, which only its agent knows."""
-    own = [(one, target) for target in agent.scheduler.targets.values() for one in target.local.unfinished()]
-    proven = {one.uuid for one, _ in own if one.proved_at is not None}
-    outdated = {one.uuid for one, target in own if is_outdated(one, target)}
-    return [
-        replace(one, proven=one.proven or one.uuid in proven, outdated=one.uuid in outdated)
-        for one in machines
-    ]
+    """Add what only a factory's agent knows about its machines."""
+    targets = agent.scheduler.targets.values()
+    own = {one.uuid: (one, target) for target in targets for one in target.local.unfinished()}
+    return [_marked(one, *own[one.uuid]) if one.uuid in own else one for one in machines]
+
+
+def _marked(shown: MachineState, machine: OwnMachine, target: ScheduledTarget) -> MachineState:
+    activity, report = machine.activity, machine.activity.report
+    return replace(
+        shown,
+        proven=shown.proven or machine.proved_at is not None,
+        outdated=is_outdated(machine, target),
+        worker_state=activity.state.value if activity.state else "",
+        jobs_running=activity.running,
+        jobs_done=report.done if report else None,
+        jobs_failed=report.failed if report else None,
+    )
 
 
 class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
@@ -97,9 +108,10 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         )
         counts = count_processors(factories)
         usable = counts.in_use + counts.idle
+        targets = (one for _, one in sorted(self.scheduler.targets.items()))
         return SpaceView(
             factories=factories,
-            targets=tuple(self._target(one, usable) for _, one in sorted(self.scheduler.targets.items())),
+            targets=tuple(with_jobs(self._target(one, usable), one, self.now) for one in targets),
             processors=counts,
             starts_last_minute=self.activity.starts_last_minute(self.now),
             rule_version=self._announced.lowest,

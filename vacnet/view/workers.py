@@ -5,10 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping
 
+from msgspec.structs import replace
+
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.conditions import REPLACED_SHOWN_SECONDS, TargetProblem
+from vacnet.api.space import TargetState
 from vacnet.api.workers import JobRates, WorkerState
 from vacnet.decide.target_status import TargetReport, TargetStatus
 from vacnet.gossip.worker_rows import Jobs
@@ -49,6 +52,18 @@ _WARNINGS: Mapping[WorkerState, tuple[str, str, str]] = {
         ),
     ),
 }
+
+
+def with_jobs(shown: TargetState, target: ScheduledTarget, now: float) -> TargetState:
+    """Add what is known about a target's jobs. Finding that nothing is known is cheap."""
+    status, rows = target.status, (one.row for one in target.space.totals.reports.values())
+    if status.workers_reporting:
+        unreported = status.workers - status.workers_reporting
+        shown = replace(shown, jobs_running=status.jobs_running, workers_unreported=unreported)
+    if target.definition.has_count and any(row and row.jobs for row in (target.row, *rows)):
+        rates = published_rates(target, now)
+        shown = replace(shown, jobs=None if rates == JobRates() else rates)
+    return shown
 
 
 def published_rates(target: ScheduledTarget, now: float) -> JobRates:

@@ -23,7 +23,9 @@ from tools.pages.monitoring import RULES, alerts, metrics_page
 from tools.space import settings as of_space
 from tools.space.space import Member, Space
 from tools.waiting import until
-from vacnet.factory.metrics import DECISIONS, METRICS
+from vacnet.factory.job_metrics import JOB_METRICS
+from vacnet.factory.metrics import METRICS
+from vacnet.factory.scrape import DECISIONS
 
 BOARD: dict[str, Any] = json.loads((ROOT / "conf/alerts/grafana.json").read_text())
 TARGET = """
@@ -152,7 +154,7 @@ def test_the_page_lists_all_that_is_told_and_no_more(factory: Member) -> None:
     for row in METRICS:
         labels = {frozenset(sample.labels) for sample in told[row.name].samples}
         assert labels <= {frozenset(row.labels)}, row.name
-        assert labels or row.name == "vacnet_deadline_timestamp_seconds"
+        assert labels or row in JOB_METRICS or row.name == "vacnet_deadline_timestamp_seconds"
 
 
 def _queries() -> Iterator[str]:
@@ -167,10 +169,11 @@ def test_every_query_asks_for_what_there_is(factory: Member) -> None:
     build_labels = {
         name: {label for found, _ in samples for label in found} for name, samples in told.items()
     }
+    build_labels |= {row.name: set(row.labels) for row in JOB_METRICS}  # these workers report nothing
     asked: set[str] = set()
     for query in _queries():
         names = set(re.findall(r"\b(?:vacnet|process)_[a-z_]+|\bup\b", query))
-        assert names - OF_PROMETHEUS <= set(told), query
+        assert names - OF_PROMETHEUS <= set(build_labels), query
         known = GIVEN_BY_PROMETHEUS.union(*(build_labels.get(name, set()) for name in names))
         assert _labels(query) <= known, query
         for name, label, values in _selected(query):
@@ -231,6 +234,7 @@ _EXAMPLES: dict[str, tuple[dict[str, str], str]] = {
     ),
     "VacnetBadFiles": ({'vacnet_problems{instance="a",about="keys"}': "2x120"}, "20m"),
     "VacnetJobsDoNotStart": ({**_TWO_SPACES, 'vacnet_problems{instance="a",about="untaken"}': "1x500"}, "1h"),
+    "VacnetWorkersStuck": ({'vacnet_problems{instance="a",about="workers"}': "1x120"}, "1h"),
     "VacnetMachinesFail": (
         {
             'vacnet_machines_ended_total{instance="a",target="t",outcome="error"}': "0+1x120",

@@ -121,7 +121,7 @@ def test_without_a_daemon_a_command_says_how_to_start_one(program):
         (("machins",), 'Did you mean "machines"'),
         (("machines", "--jsn"), "--jsn"),
         (("--config", "vacnet.toml", "space"), "--config"),
-        (("machines", "vac01-03"), "'vac01-03'"),
+        (("factories", "vac01-03"), "'vac01-03'"),
         (("machines", "--ended", "many"), '"many"'),
         (("machines", "--ended", "-1"), '"-1"'),
         (("peers", "add"), "PEER"),

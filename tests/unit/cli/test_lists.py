@@ -15,7 +15,7 @@ from tests.support.answer_builders import make_machine
 from tests.support.canned_factory import answering, answers
 from tests.unit.accounting.test_accounting_formats import MACHINE, OWNER
 from tests.unit.console.test_console_why import IDLE
-from vacnet.api.answers import Accounting, Flaw, Machines, WhyState
+from vacnet.api.answers import Accounting, Flaw, Machines, SpaceMachines, WhyState
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.history import history
 from vacnet.command_errors import UsageError
@@ -32,6 +32,24 @@ def test_another_factorys_machines_are_asked_for_by_name(vacnet, daemon):
 def test_a_factory_that_the_one_here_does_not_know_is_no_input(vacnet, daemon):
     done = vacnet("machines", "--factory", "vac99.example.org", socket=daemon)
     assert (done.returncode, done.stdout) == (Exit.NO_INPUT, "")
+
+
+def test_one_machine_is_looked_for_here_and_then_on_all_hosts(vacnet, short_path):
+    here = scenes.MACHINES["working"]
+    there = msgspec.structs.replace(
+        here.machines[0], name="vac02-07.example.org", factory="vac02.example.org"
+    )
+    everywhere = SpaceMachines(
+        factory=here.factory, time=here.time, machines=(there,), counted=2, missing={"vac03": "remote.silent"}
+    )
+    with answering(short_path / "s", {**answers(), "/v1/space/machines": everywhere}):
+        for machine in (here.machines[0], there):
+            told = vacnet("machines", machine.name.partition(".")[0], "--json", socket=short_path / "s")
+            assert [one["name"] for one in json.loads(told.stdout)["machines"]] == [machine.name]
+        assert there.id in vacnet("machines", there.name, socket=short_path / "s").stdout
+        done = vacnet("machines", "vac09-01", socket=short_path / "s")
+    assert (done.returncode, done.stdout) == (Exit.NO_INPUT, "")
+    wording.check(done.stderr)
 
 
 def test_factory_and_peer_exclude_each_other(vacnet, daemon):

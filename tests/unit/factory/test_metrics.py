@@ -7,11 +7,12 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.support import scenes
+from tests.support import job_scenes, scenes
 from tools.space.space import free_ports
-from vacnet.factory import metrics
-from vacnet.factory.metrics import RecordCounts, Scrape, decision_histogram
+from vacnet.agent.workers.throughput import Throughput
+from vacnet.factory import metrics, scrape
 from vacnet.factory.metrics_server import FactoryCollector, MetricsError, MetricsServer, address_of
+from vacnet.factory.scrape import RecordCounts, Scrape, decision_histogram
 from vacnet.gossip.security import Counters
 from vacnet.record.rows import Count, RecordError
 
@@ -114,6 +115,28 @@ def test_it_listens_on_loopback_at_the_number_of_gossip_unless_told():
     assert address_of("off", 8885) is None
 
 
+def test_what_is_not_known_about_jobs_has_no_sample():
+    seen = replace(
+        _seen(),
+        space=replace(scenes.SPACES["healthy"], targets=job_scenes.TARGETS[:5]),
+        machines=job_scenes.WORKERS.machines,
+        jobs={"mail": Throughput(9, 0), "exports": Throughput(5), "imports": Throughput()},
+    )
+    samples = [one for family in FactoryCollector(seen).collect() for one in family.samples]
+
+    def told(name, **labels):
+        found = (one for one in samples if one.name == name and labels.items() <= one.labels.items())
+        return {one.labels["target"]: one.value for one in found}
+
+    assert told("vacnet_jobs_done_total") == {"mail": 9, "exports": 5}
+    assert told("vacnet_jobs_failed_total") == {"mail": 0}
+    assert told("vacnet_space_jobs_done_per_minute") == {"billing": 12, "exports": 0, "mail": 1180}
+    assert told("vacnet_space_jobs_failed_per_minute") == {"billing": 0, "mail": 4}
+    assert told("vacnet_space_oldest_job_age_seconds") == {"exports": 4000, "mail": 16}
+    assert told("vacnet_workers", state="stuck") == {"exports": 1, "mail": 0}
+    assert told("vacnet_fullest_memory_ratio") == {"exports": 1950 / 2048, "mail": 712 / 2048}
+
+
 # --- the counts of the record ---------------------------------------------------------------------
 
 
@@ -157,7 +180,7 @@ class _Record:
 
 
 async def test_a_record_that_does_not_answer_is_asked_once_and_what_it_told_last_stands(monkeypatch):
-    monkeypatch.setattr(metrics, "COUNTS_SECONDS", 0.01)
+    monkeypatch.setattr(scrape, "COUNTS_SECONDS", 0.01)
     record = _Record()
     counts = RecordCounts(record.read)
     assert await counts.latest() is None

@@ -264,6 +264,10 @@ def _machine(number=1, message="200 done"):
         health="unhealthy",
         health_by_image=True,
         health_output="exit code 1: refused",
+        worker_state="busy",
+        jobs_running=2,
+        jobs_done=1 << 33,
+        memory_used_bytes=700 << 20,
     )
 
 

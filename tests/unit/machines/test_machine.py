@@ -100,6 +100,14 @@ def test_of_late_spans_no_more_than_its_time_however_often_it_is_measured():
     assert meter._samples[-1][0] - meter._samples[0][0] <= RECENT_SECONDS + 1
 
 
+def test_the_memory_in_use_is_that_of_the_last_measurement_and_unknown_if_that_has_failed():
+    meter, seen = Meter(), []
+    for usage in (Usage(1.0, 900), Usage(2.0, 300), Usage()):
+        meter.sample(usage, 1.0)
+        seen.append(meter.memory_bytes)
+    assert seen == [900, 300, None]
+
+
 def test_an_engine_that_lost_count_takes_nothing_back():
     meter = Meter()
     meter.sample(Usage(50.0, 7), 1.0)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from vacnet.console.plot.colours import COLOURS, GREY
+from vacnet.factory.job_metrics import JOB_METRICS
 from vacnet.factory.metrics import TARGET_STATES
 from vacnet.outcomes import Kind
 
@@ -82,6 +83,7 @@ def test_the_numbers_of_the_whole_space_are_never_added_up() -> None:
 def test_what_finds_nothing_in_good_times_says_so() -> None:
     for panel in PANELS:
         may_be_empty = all(one["expr"].endswith("> 0") for one in panel["targets"])
+        may_be_empty |= any(row.name in one["expr"] for row in JOB_METRICS for one in panel["targets"])
         assert ("noValue" in panel["fieldConfig"]["defaults"]) == may_be_empty, panel["title"]
 
 

@@ -16,7 +16,7 @@ from textual.widgets import Input
 
 from vacnet.api.history import EventState
 from vacnet.api.space import FactoryState, MachineState, TargetState
-from vacnet.console import factories, model, targets, why, why_answer
+from vacnet.console import factories, jobs, model, targets, why, why_answer
 from vacnet.console.dashboard import keys, rows
 from vacnet.console.dashboard.data import MachinesAnswer, Scope, SpaceSource
 from vacnet.console.dashboard.orders import OrderingScreen
@@ -384,5 +384,6 @@ def _legend() -> Iterator[str]:
     """Yield the meaning of each symbol in the panes."""
     yield f"{'problems':<12}{model.ERROR} broken   ! warning   ? unknown   {model.DRAINING} intended"
     yield f"{'targets':<12}{'   '.join(cell.text for cell in targets.target_legend())}"
+    yield from (f"{'':<12}{line}" for line in jobs.LEGEND)
     yield f"{'hosts':<12}{model.NEUTRAL} idle   {model.HATCHED} drained or blocked   {model.CROSSED} silent"
     yield f"{'':<12}after a number: {factories.HIGH} high load   ? last known value, out of date"

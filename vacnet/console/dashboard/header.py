@@ -11,7 +11,7 @@ from rich.text import Text
 from vacnet import quantities
 from vacnet.api.answers import SpaceState
 from vacnet.api.timeline import Mark
-from vacnet.console import model, space, table
+from vacnet.console import jobs, model, space, table
 from vacnet.console.dashboard.data import ScreenData
 from vacnet.console.model import Cell, Column, Tone
 from vacnet.console.needs import SIGNS, Need, Urgency
@@ -62,7 +62,7 @@ def spread(left: Text, right: Text, width: int) -> Text:
 
 
 def headline(state: SpaceState, mode: Mode, update: Mark | None, now: float, width: int) -> list[Text]:
-    """Return the name of the space, its version and which time is shown; then how full it is."""
+    """Return the name of the space, its version and which time is shown; how full it is; and its jobs."""
     name, version = Text(model.clean(state.space), "bold"), Text(space.version_in_use(state, update))
     time = _mode(mode, state.time, now)
     room = width - time.cell_len - len(table.GAP)
@@ -77,7 +77,16 @@ def headline(state: SpaceState, mode: Mode, update: Mark | None, now: float, wid
         for brief in (False, True)
     ]
     usage = spread(lines[lines[0].cell_len > width], table.text_of(space.machines_running(state)), width)
-    return [spread(first, time, width), *([] if is_beside else [version]), usage]
+    return [spread(first, time, width), *([] if is_beside else [version]), usage, *_jobs(state, width)]
+
+
+def _jobs(state: SpaceState, width: int) -> list[Text]:
+    full, short = (
+        Text(table.BETWEEN_FACTS).join(map(table.text_of, jobs.job_facts(state.targets, brief=brief)))
+        for brief in (False, True)
+    )
+    line = full if full.cell_len <= width else short
+    return [table.fit(line, max(1, min(width, line.cell_len)), LEFT)] if line else []
 
 
 def need_lines(needs: Sequence[Need], width: int, lines_max: int) -> list[Text]:

@@ -1,4 +1,4 @@
-"""The first screen: is the space full, who needs an admin, and since when.
+"""The first screen: are jobs getting done, is the space full, who needs an admin, and since when.
 
 From the top: the headline, the needs, the plot, the targets, and the map of the hosts. The plot gets the
 lines that the others leave.
@@ -24,6 +24,7 @@ from vacnet.console.dashboard.listing import Listing
 from vacnet.console.dashboard.target_lines import target_lines
 from vacnet.console.factories import HostLook
 from vacnet.console.host_names import short_name
+from vacnet.console.jobs import tells_of_jobs
 from vacnet.console.needs import Need
 from vacnet.console.plot.cells import DRAINED, IDLE, SILENT, plot_lines, points_for
 from vacnet.console.plot.colours import Palette
@@ -31,6 +32,8 @@ from vacnet.console.plot.stack import NOT_OFFERED
 
 PLOT_LINES_MIN, PLOT_LINES_MAX = 5, 28
 """With its title."""
+JOB_LINES = 13
+"""So many lines of targets that tell of their jobs, with the titles, matter more than the plot."""
 ROOMY_LINES = 30
 """From this height on, there are blank lines between the parts."""
 
@@ -48,6 +51,14 @@ class Scene(msgspec.Struct, frozen=True, kw_only=True):
     """The name of the host with the cursor; None: the cursor is on the targets."""
     cursor: float | None
     """The time that is shown, if it is in the past."""
+
+
+def _lines_for_targets(state: SpaceState, height: int, room: int) -> int:
+    """Return how many lines the targets may take, of the `room` that they share with the plot."""
+    lines = max(3, min(height // 3 + 1, room - PLOT_LINES_MIN))
+    if not any(map(tells_of_jobs, state.targets)):
+        return lines
+    return max(lines, JOB_LINES if room >= JOB_LINES + PLOT_LINES_MIN else room)
 
 
 class Overview(msgspec.Struct, kw_only=True):
@@ -74,7 +85,7 @@ class Overview(msgspec.Struct, kw_only=True):
         room = height - len(top) - 3 * len(gap)
         self.grid = host_map.grid_for(names, max(1, width), max(1, height // 5))
         map_lines = self._map(scene, width)
-        size = width, max(3, min(height // 3 + 1, room - len(map_lines) - PLOT_LINES_MIN))
+        size = width, _lines_for_targets(state, height, room - len(map_lines))
         targets = target_lines(state, scene.targets, inks, size, active=scene.host is None)
         left = min(PLOT_LINES_MAX, room - len(map_lines) - len(targets))
         top += [*self._plot_lines(scene, palette, width, left), *gap]

@@ -145,10 +145,10 @@ class PaneRenderer(msgspec.Struct):
         rows_room = max(0, height - HEADING_LINES)
         room = max(0, width - len(NO_CURSOR))
         rows = [self.kind.row_of(item, context) for item in listing.window(rows_room)]
-        layout = self._layout(rows, room, two_lines=True)
+        layout = self._layout(listing.all, rows, room, two_lines=True)
         two_lines = len(listing.shown) + _count_texts_below(rows, layout) <= rows_room
         if not two_lines:
-            layout = self._layout(rows, room, two_lines=False)
+            layout = self._layout(listing.all, rows, room, two_lines=False)
         body = list(self._body(rows, layout, listing, two_lines=two_lines, active=active))
         self._indexes = [index for index, _ in body]
         drawn = [
@@ -175,7 +175,7 @@ class PaneRenderer(msgspec.Struct):
             return len(items)
         if self._measured[0] is not items or self._measured[1] != width:
             rows = [self.kind.row_of(item, context) for item in items]
-            extra = _count_texts_below(rows, self._layout(rows, room, two_lines=True))
+            extra = _count_texts_below(rows, self._layout(items, rows, room, two_lines=True))
             self._measured = items, width, len(items) + extra
         return self._measured[2]
 
@@ -184,14 +184,14 @@ class PaneRenderer(msgspec.Struct):
         below_titles = line - HEADING_LINES
         return self._indexes[below_titles] if 0 <= below_titles < len(self._indexes) else None
 
-    def _layout(self, rows: list[Row], width: int, *, two_lines: bool) -> ColumnLayout:
+    def _layout(self, items: Sequence[Any], rows: list[Row], width: int, *, two_lines: bool) -> ColumnLayout:
         """Return the columns; none is narrower than before, unless the width of the pane has changed.
 
         If rows may have two lines, a column of text that would be cut goes to the second line.
         """
         if width != self._width:
             self._widths, self._width = {}, width
-        table = Table(columns=self.kind.columns, rows=tuple(rows))
+        table = Table(columns=self.kind.arrange(self.kind.columns, items), rows=tuple(rows))
         for column in table.columns:
             if not column.below and not column.width:
                 widest = max(self._widths.get(column.key, 0), natural_width(column, table))

@@ -7,7 +7,7 @@ made only when it is visible: of a thousand factories, about forty are.
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import Any, cast
 
@@ -17,7 +17,7 @@ from vacnet import quantities
 from vacnet.api.answers import DecisionState
 from vacnet.api.history import EventState
 from vacnet.api.space import FactoryState, MachineState, TargetState
-from vacnet.console import factories, machines, model, space, targets
+from vacnet.console import factories, jobs, machines, model, space, targets
 from vacnet.console.bars import IN_USE
 from vacnet.console.dashboard import story
 from vacnet.console.dashboard.listing import Listing, SortOrder
@@ -45,6 +45,8 @@ class PaneKind(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     title: str
     columns: tuple[Column, ...]
+    arrange: Callable[[tuple[Column, ...], Sequence[Any]], tuple[Column, ...]] = lambda columns, _: columns
+    """Returns the columns as they suit these items."""
     row_of: Callable[[Any, RowContext], Row]
     summarize: Callable[[Any], str]
     """Returns the whole item in one line, because a narrow pane leaves out a lot."""
@@ -81,6 +83,7 @@ TARGETS = PaneKind(
     name="targets",
     title="Targets",
     columns=(*targets.TARGET_COLUMNS, Column(key="detail", drop=9, below=True, width=30)),
+    arrange=targets.arranged,
     row_of=lambda target, context: targets.target_row(
         target, context.scale, context.late_seconds, context.look.inks
     ),
@@ -92,6 +95,8 @@ TARGETS = PaneKind(
             _BY_NAME,
             _descending("has", lambda target: target.processors),
             _descending("jobs waiting", lambda target: target.waiting or 0),
+            _descending("oldest", lambda target: jobs.rates(target).oldest_seconds or 0),
+            _descending("failed", lambda target: jobs.rates(target).failed_per_hour or 0),
             _ascending("last outcome", _last_ago),
             _ascending("now", lambda target: targets.now_cell(target).text),
         ),
@@ -148,12 +153,14 @@ FACTORIES = PaneKind(
 
 def _summarize_machine(machine: MachineState) -> str:
     parts = (f"{machine.name} on {machine.factory}", f"id {machine.id}", machines.shown_message(machine))
-    return "; ".join(filter(None, (*parts, machines.describe_health(machine))))
+    return "; ".join(
+        filter(None, (*parts, machines.describe_health(machine), machines.describe_work(machine)))
+    )
 
 
 def _machine_text(machine: MachineState) -> str:
     what = f"{machine.name} {machine.target} {machine.state} {machine.kind}" + " outdated" * machine.outdated
-    return f"{what} {machine.id} {machine.message} {machine.factory} {machine.health}"
+    return f"{what} {machine.id} {machine.message} {machine.factory} {machine.health} {machine.worker_state}"
 
 
 def _machine_row(machine: MachineState, context: RowContext) -> Row:
@@ -170,6 +177,7 @@ MACHINES = PaneKind(
     name="machines",
     title="Machines",
     columns=(machines.MACHINE_COLUMNS[0], machines.HOST_COLUMN, *machines.MACHINE_COLUMNS[1:]),
+    arrange=machines.arranged,
     row_of=_machine_row,
     summarize=_summarize_machine,
     empty="No machines. `e` shows those that have ended, and `w` why none are starting.",
@@ -181,7 +189,8 @@ MACHINES = PaneKind(
             _ascending("target", lambda machine: machine.target),
             _ascending("state", lambda machine: machine.state),
             _ascending("cpu", lambda machine: machine.cpu_efficiency or 0.0),
-            _descending("memory", lambda machine: machine.memory_bytes),
+            _descending("memory", lambda machine: machine.memory_used_bytes or machine.memory_bytes),
+            _descending("failed", lambda machine: machine.jobs_failed or 0),
         ),
         id_of=lambda machine: f"{machine.factory} {machine.id}",
         text_of=_machine_text,

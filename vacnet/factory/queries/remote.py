@@ -88,6 +88,7 @@ _SAME_FIELDS = (
     *("id", "name", "uuid", "target", "kind", "state", "processors", "memory_bytes", "cpu_seconds"),
     *("proven", "ticket", "outcome", "message", "by_vacnet", "outdated"),
     *("health", "health_by_image", "health_output"),
+    *("worker_state", "jobs_running", "jobs_done", "jobs_failed", "memory_used_bytes"),
 )
 """Fields that are the same in `MachineState`, which is shown, and in `MachineItem`, which is sent."""
 

@@ -1,0 +1,115 @@
+"""What the tables and the first screen show of workers' states, jobs and memory."""
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from tests import wording
+from tests.simulation.test_worker_activity import deaf_site, site
+from tests.support.answer_builders import NOW, drawn, make_factory, make_machine, make_view
+from tests.support.job_scenes import TARGETS, WORKERS
+from tests.unit.console.dashboard.screens import opened
+from tests.unit.console.dashboard.sources import FakeSource
+from tests.unit.console.test_console_queues import observed, targets
+from tools.pages.sites import OVERLOADED, SILENT, Site, SiteSource
+from vacnet.api.workers import JobRates
+from vacnet.console.jobs import job_cells, job_facts
+from vacnet.console.machine_details import details_view
+from vacnet.console.machines import machines_view
+from vacnet.console.space import space_view
+from vacnet.console.targets import targets_view
+from vacnet.view.space import with_marks
+
+SPACE = make_view([make_factory("vac01.example.org", itself=True)], TARGETS)
+BY_NAME = {one.name: one for one in TARGETS}
+VIEWS = {
+    "machines": lambda: machines_view(WORKERS, NOW),
+    "targets": lambda: targets_view(SPACE, NOW),
+    "space": lambda: space_view(SPACE, NOW),
+}
+
+
+def sums(*shown):
+    return [fact.text for fact in job_facts(shown)]
+
+
+@pytest.mark.parametrize("width", [80, 160])
+@pytest.mark.parametrize("name", VIEWS)
+def test_recorded_screen(name, width):
+    wording.check_named(f"{name}-jobs-{width}", drawn(VIEWS[name](), width))
+
+
+def test_recorded_details_of_workers():
+    chosen = replace(WORKERS, machines=WORKERS.machines[1:4])
+    wording.check_named("machine-details-80", drawn(details_view(chosen, NOW), 80))
+
+
+def test_texts_of_another_factory_cannot_control_the_terminal():
+    odd = replace(WORKERS.machines[0], worker_state="\x1b[2J", health="\x1b[2J", name="\x1b[2J")
+    for view in (machines_view, details_view):
+        assert "\x1b" not in drawn(view(replace(WORKERS, machines=(odd,)), NOW), 200)
+
+
+def test_an_unknown_number_is_not_shown_as_zero():
+    def texts(**rates):
+        return [one.text for one in job_cells(replace(TARGETS[0], jobs=JobRates(**rates))).values()]
+
+    assert texts(done_per_minute=0) == ["0", "", ""]
+    assert texts(done_per_minute=3, failed_per_hour=0, is_partial=True) == ["3+", "", ""]
+
+
+def test_a_sum_says_that_it_lacks_a_target_whose_workers_do_not_report():
+    billing = BY_NAME["billing"]
+    assert sums(billing, BY_NAME["imports"]) == ["Jobs: 12 done/min", "0 failed/h", "1 running", "0 waiting"]
+    assert sums(billing, BY_NAME["no-reports"]) == ["Jobs: 12+ done/min", "1+ running", "5 waiting"]
+    assert sums(BY_NAME["no-reports"]) == []
+
+
+def many_hosts(shown):
+    state = SiteSource(Site(hosts=300, troubles={40: SILENT, 12: OVERLOADED})).space()
+    return FakeSource(state=replace(state, targets=shown))
+
+
+@pytest.mark.medium
+async def test_the_first_screen_has_the_jobs_of_a_dozen_targets_on_many_hosts():
+    async with opened(many_hosts(TARGETS), overview=True) as shown:
+        wording.check_named("first-screen-jobs", shown.text)
+        assert all(one.name in shown.text for one in TARGETS)
+
+
+@pytest.mark.medium
+async def test_targets_that_do_not_fit_are_named_if_their_jobs_fail_or_wait():
+    first = [replace(TARGETS[0], name=f"a{number}") for number in range(20)]
+    async with opened(many_hosts((*first, *TARGETS[-1:])), overview=True) as shown:
+        (line,) = (line for line in shown.text.splitlines() if "(press 1)" in line)
+        assert line.count("thumbnails") == 2
+
+
+@pytest.mark.medium
+async def test_recorded_panes():
+    async with opened(FakeSource(state=SPACE, machines={WORKERS.factory: WORKERS})) as shown:
+        wording.check_named("targets-pane-jobs", shown.text)
+        wording.check_named("machines-pane-jobs", await shown.press("3"))
+
+
+# --- from the agents of a simulated space ---------------------------------------------------------
+
+
+@pytest.mark.medium
+def test_a_factory_and_an_observer_show_the_jobs_of_the_whole_space():
+    run = site("jobs_per_hour = 14400\nwork_seconds = 2")
+    assert (targets(run.until(2))["app"].jobs, targets(run)["app"].jobs_running) == (None, None)
+    for target in (targets(run.until(300))["app"], observed(run)["app"]):
+        assert target.jobs.done_per_minute == pytest.approx(240, rel=0.25)
+        assert 0 < target.jobs_running <= 12
+
+
+@pytest.mark.medium
+def test_a_factory_lists_what_its_workers_do():
+    (node,) = deaf_site(1).until(100).nodes
+    (uuid,) = node.workers
+    listed = with_marks([make_machine(0, "app", "running", uuid=uuid), WORKERS.machines[-1]], node.agent)
+    seen = [
+        (one["worker_state"], one["jobs_running"], one["jobs_done"]) for one in msgspec.to_builtins(listed)
+    ]
+    assert seen == [("idle", 0, 0), ("", None, None)]
