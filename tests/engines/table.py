@@ -16,6 +16,7 @@ from tests.engines.cloud_init import private_cloud_init, probe_cloud_init
 from tests.engines.dockerd import private_docker
 from tests.engines.gitea import installed_gitea, probe_gitea
 from tests.engines.htcondor import probe_htcondor, unpacked_htcondor
+from tests.engines.journald import probe_journald
 from tests.engines.libvirtd import PACKAGES as LIBVIRT_PACKAGES
 from tests.engines.libvirtd import means_of_libvirt
 from tests.engines.nomad import installed_nomad, probe_nomad
@@ -110,6 +111,7 @@ ENGINES: Mapping[str, Engine] = {
             start=unpacked_htcondor,
             on_demand=True,
         ),
+        Engine(name="journald", probe=probe_journald, packages=("systemd",)),
         Engine(name="libvirt", probe=probe_libvirt, packages=LIBVIRT_PACKAGES, start=means_of_libvirt),
         Engine(name="lintian", probe=probe_lintian, packages=("lintian",), on_demand=True),
         Engine(

@@ -21,6 +21,7 @@ WORDS: Mapping[str, str] = {
     "docker.damaged": "The engine lists a container that has ended, but has lost all its details.",
     "docker.disk-later": "A container's disk use could not be measured at the moment.",
     "docker.end-missed": "A container has ended, but the engine still lists it as running.",
+    "docker.log-driver-failed": "The host's log driver fails, so new containers do without it for a minute.",
     "docker.means": "This event shows the engine's version and capabilities.",
     "docker.no-layer-sizes": "The engine cannot limit the disk use of containers, so vacnet measures it.",
     "docker.orphans-ended": "vacnet killed processes that a container had left behind.",

@@ -36,6 +36,7 @@ class Topic(enum.StrEnum):
     METRICS = "metrics"
     CVMFS = "cvmfs"
     ACCOUNTING = "accounting"
+    JOURNAL = "journal"
     VACQUERY = "vacquery"
     DOWNTIME = "downtime"
     CREDENTIALS = "credentials"
@@ -423,6 +424,7 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     Topic.ACCOUNTING: ConditionKind(
         Status.WARNING, "accounting files lack a benchmark score, or cannot be written (vacnet will retry)"
     ),
+    Topic.JOURNAL: ConditionKind(Status.WARNING, "the workers' output cannot be sent to the journal"),
     Topic.VACQUERY: ConditionKind(
         Status.WARNING, "queries from Vac 3 commands and monitoring tools cannot be answered"
     ),

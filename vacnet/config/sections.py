@@ -191,6 +191,8 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     health_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
     """A program that checks this host. No machines start while it fails. Exit code 75 has the same effect,
     but causes no warning."""
+    output_to_journal: Annotated[bool, Setting(boolean())] = False
+    """Also sends the output of all machines [to systemd's journal](logs.md#to-the-journal)."""
     machine_name_pattern: Annotated[str, Setting(patterns.MACHINE_NAME)] = "{host}-{number:02d}{domain}"
     """The pattern for the names of machines. It can contain the host's name, its domain and a number."""
     benchmark_name: Annotated[
@@ -250,6 +252,9 @@ class DockerSettings(RuntimeSettings, frozen=True, kw_only=True):
     credentials of the factory's user apply."""
     log_bytes_max: Annotated[int, Setting(size(MIB, TIB), key="log_max")] = 10 << 20
     """How much of each container's output Docker or Podman keeps."""
+    host_log_driver: Annotated[bool, Setting(boolean())] = True
+    """If Docker's default log driver sends output somewhere, such as to a log server,
+    [containers use it](logs.md#with-dockers-log-driver). With `false`, their output is only kept in files."""
     pids_limit_per_processor: Annotated[int, Setting(integer(16, 1 << 22))] = 4096
     """The maximum number of processes and threads in a container, for each of its processors."""
     stop_grace_seconds: Annotated[int, Setting(integer(0, 600))] = 10

@@ -52,6 +52,7 @@ from vacnet.factory.health.machines import watch_machines
 from vacnet.factory.health.target_files import watch_target_files
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity
+from vacnet.factory.journal import Journal
 from vacnet.factory.logs import log_event
 from vacnet.factory.metrics_server import MetricsServer
 from vacnet.factory.past.recorder import Recorder
@@ -326,6 +327,7 @@ class Factory:
             watch_losses(self._endpoint, self.notify, self._warnings),
             self._accounting.run(),
             self._crashes.run(),
+            Journal(self._record, lambda: self.settings, self._manager.is_finished, self._warnings).run(),
             WorkWatch(
                 lambda: self._agent, self._manager.live, self._record, self._warnings, self._host.set_trouble
             ).run(),
@@ -477,8 +479,6 @@ class Factory:
     async def _tell_agent(self, order: Event) -> None:
         self._feed(order)
         await self._loop.settled()
-
-    # --- numbers ----------------------------------------------------------------------------------------
 
     def _status(self) -> str:
         machines, targets = len(self._manager.live()), len(self._targets.all())

@@ -156,6 +156,9 @@ class Api(docker.api.APIClient):
 
         Each entry starts with its time in RFC 3339 format and a space. Long lines are split into several
         entries.
+
+        Raises:
+            NotImplementedError: the container's log driver cannot be read.
         """
         parameters: Json = {
             "stdout": 1,
@@ -167,6 +170,8 @@ class Api(docker.api.APIClient):
         }
         address = self._url("/containers/{0}/logs", container)  # type: ignore[attr-defined] # not in the stubs
         with self._get(address, params=parameters, stream=True) as answer:  # type: ignore[attr-defined] # the same
+            if answer.status_code == HTTPStatus.NOT_IMPLEMENTED:
+                raise NotImplementedError
             self._raise_for_status(answer)  # type: ignore[attr-defined] # the same
             yield from split_frames(answer.iter_content(READ_BYTES))
 

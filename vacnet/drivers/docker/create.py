@@ -27,6 +27,7 @@ import msgspec
 from vacnet.config.model import Model
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import payload_variables
+from vacnet.drivers.docker.log_driver import FILES, log_options
 from vacnet.drivers.docker.pull import image_reference
 from vacnet.drivers.host import CVMFS, FUSE, host_directories
 from vacnet.drivers.process.limits import PERIOD_MICROSECONDS
@@ -56,7 +57,6 @@ SHARES_MAX = 262_144
 """The kernel's maximum. With more, a container does not start."""
 PIDS_MAX = 4_194_304
 """The kernel's maximum: PID_MAX_LIMIT, proc(5)."""
-LOG_FILES = 2
 
 DISK_LABEL = LABEL_PREFIX + "disk_bytes"
 ONE_SIGNAL_LABEL = LABEL_PREFIX + "one_signal"
@@ -182,6 +182,7 @@ class ContainerPlan(msgspec.Struct, frozen=True, kw_only=True):
     layer_bytes: int = 0
     """The size limit of the writable layer; 0 if there is none or the engine cannot enforce it."""
     launch: Launch = NO_LAUNCH
+    log_driver: str = FILES
 
     @property
     def image(self) -> str:
@@ -224,7 +225,7 @@ def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     binds = list(machine_binds(spec, plan.cvmfs))
     arguments = [word for bind in binds for word in ("--mount", bind.option())]
     yield _host_config_option(arguments, Mounts=[bind.mount() for bind in binds])
-    yield _log_option(plan.settings)
+    yield _log_option(plan)
     # The engine waits this long for the container when the engine itself is stopped.
     seconds = max(spec.target.grace_seconds, plan.settings.stop_grace_seconds)
     yield _top_level_option(["--stop-timeout", str(seconds)], StopTimeout=seconds)
@@ -344,10 +345,10 @@ def _device_option(file: Path) -> ContainerOption:
     return _host_config_option(["--device", str(file)], Devices=[device])
 
 
-def _log_option(settings: DockerSettings) -> ContainerOption:
-    options = {"max-size": str(settings.log_bytes_max // LOG_FILES), "max-file": str(LOG_FILES)}
-    arguments = ["--log-driver", "json-file", *_repeat_option("--log-opt", options)]
-    return _host_config_option(arguments, LogConfig={"Type": "json-file", "Config": options})
+def _log_option(plan: ContainerPlan) -> ContainerOption:
+    options = log_options(plan.log_driver, plan.spec, plan.settings)
+    arguments = ["--log-driver", plan.log_driver, *_repeat_option("--log-opt", options)]
+    return _host_config_option(arguments, LogConfig={"Type": plan.log_driver, "Config": options})
 
 
 def _repeat_option(option: str, values: Mapping[str, str]) -> list[str]:

@@ -130,6 +130,7 @@ class DockerDriver(EngineDriver[Container]):
     def use(self, settings: Settings) -> None:
         """Use new settings for containers that start later. The engine stays the same."""
         self.pulls.settings = settings.docker
+        self._starter.log_driver.factory_sends_to_journal = settings.factory.output_to_journal
 
     async def _check(self) -> None:
         await self._client.probe(lambda api: api.ping())
@@ -153,6 +154,8 @@ class DockerDriver(EngineDriver[Container]):
         return {machine_id: self._monitor.correct(found[machine_id]) for machine_id in found}
 
     async def _create(self, spec: Spec) -> str:
+        is_missed = any(container.missed and container.shown_running for container in self._objects.values())
+        self._starter.log_driver.has_stuck_containers = is_missed or bool(self._containers.unresponsive)
         return await self._starter.start(spec)
 
     async def ask_to_leave(self, machine_id: str) -> None:

@@ -43,6 +43,10 @@ PAUSE_FACTOR = 10.0
 ALL = 1 << 62
 """After a restart we do not know how many entries with the last time were copied, so we assume all."""
 NOTE = b"\n[vacnet: output is missing here, because the engine deleted it before vacnet copied it]\n"
+ELSEWHERE = (
+    b"[vacnet: the output goes only to Docker's log driver, which `docker info` names; to see it here "
+    b"instead, set host_log_driver = false in [runtimes.docker]]\n"
+)
 
 _TIME = re.compile(rb"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d) ")
 """A time in RFC 3339 format. Docker uses UTC, and Podman the host's time zone."""
@@ -105,11 +109,11 @@ class ConsoleLogs:
         with position.busy:  # an earlier copy may still be running after its caller gave up
             if is_dir(home):
                 frames = api.log_frames(container.id, format_since(position.at))
-                for piece, at in _combine_output(new_output(frames, position), position):
-                    try:
+                try:
+                    for piece, at in _combine_output(new_output(frames, position), position):
                         _append(home / CONSOLE, piece, at)
-                    except OSError as error:
-                        raise CopyError(disk_problem(error)) from error
+                except NotImplementedError:
+                    _say_elsewhere(home / CONSOLE)
 
     def drop(self, machine_id: str) -> None:
         self._positions.pop(machine_id, None)
@@ -199,5 +203,16 @@ def _combine_output(output: Iterable[bytes], position: Position) -> Iterator[tup
 
 def _append(path: Path, piece: bytes, stamp: int) -> None:
     """Append to a copy, and set its modification time to `stamp`."""
-    with closing(LogFile(str(path))) as log:
-        log.write(piece, stamp)
+    try:
+        with closing(LogFile(str(path))) as log:
+            log.write(piece, stamp)
+    except OSError as error:
+        raise CopyError(disk_problem(error)) from error
+
+
+def _say_elsewhere(path: Path) -> None:
+    """Say where the output is. The line is kept new, so that it is shown whatever time is asked for."""
+    try:
+        os.utime(path, follow_symlinks=False)
+    except OSError:
+        _append(path, ELSEWHERE, time.time_ns())

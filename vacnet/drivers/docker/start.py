@@ -4,6 +4,7 @@ Little is checked in advance, so a normal start takes few calls. Instead, we han
 
 - The image is missing: it is pulled, once for all machines that wait for it.
 - The engine cannot limit the size of a layer: it is not asked to do so again.
+- The host's log driver does not work: the container is created again without it.
 - The name is in use: if the labels of that container belong to this machine, an earlier start was interrupted
   and is continued. Any other container keeps its name.
 """
@@ -40,6 +41,7 @@ from vacnet.drivers.docker.client import (
     name_is_taken,
 )
 from vacnet.drivers.docker.create import ContainerPlan
+from vacnet.drivers.docker.log_driver import FILES, HostLogDriver
 from vacnet.drivers.docker.pull import ImagePulls, image_reference
 from vacnet.drivers.docker.status import INSPECT_SECONDS, Container, parse_container
 from vacnet.drivers.local_addresses import refuse_local_image
@@ -55,6 +57,7 @@ TRIES = 4
 """One without a layer size, one with the image, and another if somebody removes the image meanwhile."""
 KILL_ROUNDS = 20
 """How often to look for new processes while killing, because processes may fork in the meantime."""
+_LOG_DRIVER_FAILED = re.compile("logging driver|logging plugin|log opt")
 _CONTAINER_ID = re.compile("[0-9a-f]{64}")
 
 log = structlog.get_logger(__name__)
@@ -69,6 +72,7 @@ class ContainerStarter:
         self._pulls = pulls
         self._cvmfs = cvmfs
         self.files = HangSafeReader(client.timeouts.ask_seconds)
+        self.log_driver = HostLogDriver(client)
         self._can_limit_layers: bool | None = None
         """Whether the engine can limit the size of writable layers; None if not known yet."""
         self._remaps_users: bool | None = None
@@ -77,6 +81,7 @@ class ContainerStarter:
     def forget_engine(self) -> None:
         """Forget what we know about the engine, because it may have been replaced."""
         self._can_limit_layers = self._remaps_users = None
+        self.log_driver.forget_engine()
 
     async def start(self, spec: Spec) -> str:
         """Start a machine's container and return its id.
@@ -99,17 +104,36 @@ class ContainerStarter:
             await self._pulls.refresh(image_reference(spec.target.root_image))
         launch = await launch_of(spec, self.files)
         try:
-            container = await self._create(spec, launch)
-            if container.never_ran:
-                if spec.has_token:
-                    await self._restrict_token(spec)
-                await self._client.make(lambda api: api.start(container.id))
+            return await self._run_with_any_log_driver(spec, launch)
         except RefusalError as refusal:
             refusal.message = launch.as_written(refusal.message, spec.target)
             raise
+
+    async def _run_with_any_log_driver(self, spec: Spec, launch: Launch) -> str:
+        if (log_driver := await self.log_driver.choose(self._pulls.settings)) != FILES:
+            try:
+                return await self._run(spec, launch, log_driver)
+            except AwayError as error:  # the engine may be waiting for a log server
+                self.log_driver.note_failure(str(error))
+                raise
+            except RefusalError as refusal:
+                if not _LOG_DRIVER_FAILED.search(refusal.message):
+                    raise
+                self.log_driver.note_failure(refusal.message)
+            if await self._client.ask(lambda api: api.inspect(spec.name, INSPECT_SECONDS)):
+                failed = await self._find_by_name(spec)
+                await self._client.make(lambda api: api.remove_container(failed.id, v=True))
+        return await self._run(spec, launch, FILES)
+
+    async def _run(self, spec: Spec, launch: Launch, log_driver: str) -> str:
+        container = await self._create(spec, launch, log_driver)
+        if container.never_ran:
+            if spec.has_token:
+                await self._restrict_token(spec)
+            await self._client.make(lambda api: api.start(container.id))
         return container.id
 
-    async def _create(self, spec: Spec, launch: Launch) -> Container:
+    async def _create(self, spec: Spec, launch: Launch, log_driver: str) -> Container:
         """Create the container, or return the one that an earlier start created."""
         podman = await self._client.ask(lambda api: api.podman)
         devices = await asyncio.to_thread(gpus.for_container, spec.gpus, podman) if spec.gpus else ()
@@ -122,6 +146,7 @@ class ContainerStarter:
                 podman=bool(podman),
                 layer_bytes=await self._layer_bytes(spec),
                 launch=launch,
+                log_driver=log_driver,
             )
             try:
                 created = await self._client.make(partial(_create, plan))

@@ -154,7 +154,7 @@ def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
         memory_limit_bytes=_int_or_zero(host.get("Memory")),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
         stop_timeout_seconds=_int_or_zero(config.get("StopTimeout")),
-        log_path=str(data.get("LogPath") or ""),
+        log_path=str(data.get("LogPath") or _cached_log(data)),
         disk_bytes=_int_or_zero(labels.get(DISK_LABEL)),
         engine_limits_layer=bool(host.get("StorageOpt")) and str(driver.get("Name")) in _SIZING_DRIVERS,
         layer=Path(str(upper)) if upper else None,
@@ -170,6 +170,12 @@ def unix_seconds(text: object) -> float | None:
         with suppress(ValueError):
             return datetime.fromisoformat(text).timestamp()
     return None
+
+
+def _cached_log(data: Mapping[str, Any]) -> str:
+    """Return where Docker keeps its copy of the output that a log driver sends away, if it keeps one."""
+    beside = data.get("HostnamePath")
+    return str(Path(str(beside)).parent / "container-cached.log") if beside else ""
 
 
 def _int_or_zero(value: object) -> int:

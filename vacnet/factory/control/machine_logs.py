@@ -70,17 +70,33 @@ class MachineLogs:
 
     def _pieces(self, complete: Collection[NamedMachine]) -> Iterator[tuple[NamedMachine, bytes]]:
         for machine, start in list(self._starts.items()):
+            is_over = machine in complete
+            try:
+                for lines in self._lines(machine, start, is_complete=is_over):
+                    yield machine, lines
+                note = b""
+            except OSError as error:
+                is_over, note = (
+                    True,
+                    f"[vacnet: this machine's log cannot be read: {error.strerror}]\n".encode(),
+                )
+            if is_over:
+                del self._starts[machine]
+                self._readers.pop(machine, None)
+            yield machine, note
+
+    def _lines(
+        self, machine: NamedMachine, start: Selection | Place, *, is_complete: bool
+    ) -> Iterator[bytes]:
+        if machine not in self._readers:
             log = self._machines / machine.id / CONSOLE
-            if machine not in self._readers:
-                place = start if isinstance(start, Place) else start.start_in(log)
-                self._readers[machine] = LogReader(log, place)
-            for lines in self._readers[machine].new(wait_for_line_end=machine not in complete, in_lines=True):
-                yield machine, remove_screen_codes(lines) if machine.kind == "VM" else lines
-            is_deleted = False
-            if machine in complete:
-                del self._starts[machine], self._readers[machine]
-                is_deleted = _ran_within(machine, start) and not exists(log.parent)
-            yield machine, DELETED if is_deleted else b""
+            if _ran_within(machine, start) and not exists(log.parent):
+                yield DELETED
+            self._readers[machine] = LogReader(
+                log, start if isinstance(start, Place) else start.start_in(log)
+            )
+        for lines in self._readers[machine].new(wait_for_line_end=not is_complete, in_lines=True):
+            yield remove_screen_codes(lines) if machine.kind == "VM" else lines
 
 
 def _ran_within(machine: NamedMachine, start: Selection | Place) -> bool:
