@@ -121,6 +121,7 @@ local SHAPES = {
     },
     Replaced = {
         { "streak", "int" },
+        { "was_unhealthy", "bool" },
         { "successor_works", "bool" },
         { "successor_is_faulty", "bool" },
     },

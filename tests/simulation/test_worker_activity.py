@@ -9,6 +9,7 @@ from tests.simulation.deployed_site import BROKEN, NO_JOBS, OLD, STAYS, Site
 from tests.simulation.workers import Run, at_hour
 from vacnet.agent.long_running.leaving import NOT_NEEDED, STUCK, UNHEALTHY
 from vacnet.agent.workers.news import WorkerChecked, WorkersReported
+from vacnet.decide import tickets
 from vacnet.simulate.node import Node
 from vacnet.simulate.payloads import Workload
 from vacnet.simulate.site import Arrival
@@ -23,7 +24,9 @@ HIDDEN = "counts_running = false\nboot_seconds = 3\n"
 
 
 def site(payload, options="", hosts=3, processors=4, seed=0):
-    return Run(hosts, processors, {"app": (CELERY + options, HIDDEN + payload)}, seed)
+    """The options replace those of `CELERY` that have the same names."""
+    lines = {line.split()[0]: line for line in (CELERY + options).splitlines()}
+    return Run(hosts, processors, {"app": ("\n".join(lines.values()), HIDDEN + payload)}, seed)
 
 
 def jobs(*batches, seconds=1):
@@ -56,11 +59,14 @@ def deafen(run):
     run.space.workloads["app"]._listening.clear()
 
 
-def change_reports(monkeypatch, **changes):
+def change_reports(monkeypatch, only=None, **changes):
     report_of = Node.report_of
-    monkeypatch.setattr(
-        Node, "report_of", lambda node, uuid: (report := report_of(node, uuid)) and replace(report, **changes)
-    )
+
+    def changed(node, uuid):
+        report = report_of(node, uuid)
+        return replace(report, **changes) if report and only in {None, uuid} else report
+
+    monkeypatch.setattr(Node, "report_of", changed)
 
 
 def change_events(monkeypatch, **changes):
@@ -111,6 +117,27 @@ def test_an_idle_worker_gives_way_to_another_target_and_the_busy_one_does_not():
     assert len(run.asked_to_leave) == 1
 
 
+def test_a_frozen_worker_does_not_become_the_minimum(monkeypatch):
+    run = site(jobs((30, 40), seconds=4), "min_machines_running = 1\n", hosts=1).until(80)
+    frozen = next(iter(workers(run)))
+    change_reports(monkeypatch, only=frozen, is_silent=True)
+    assert len(workers(run.until(1500))) == 1
+    assert frozen not in workers(run)
+
+
+def test_a_busy_worker_stays_while_its_reports_cannot_be_read_for_a_moment(monkeypatch):
+    run = with_lengths(site(jobs((10, 1)), "idle_seconds = 20\n"), 3000).until(100)
+    change_events(monkeypatch, reports=None)
+    assert not run.until(150).asked_to_leave
+
+
+def test_a_solo_worker_stays_during_a_long_job_without_a_warning(monkeypatch):
+    change_reports(monkeypatch, is_silent=True, running=0)
+    run = site(jobs((10, 1), (1000, 1)), 'command = "celery worker -P solo"\nmax_machines_running = 1\n')
+    assert warnings(with_lengths(run, 3000, 1).until(1200)) == []
+    assert not run.asked_to_leave
+
+
 # --- stuck workers ----------------------------------------------------------------------------------------
 
 
@@ -142,6 +169,20 @@ def test_replacing_backs_off_while_the_new_workers_are_deaf_too(monkeypatch):
     gaps = [round((later - earlier) / 60) for earlier, later in pairwise(asked(run.until(2600), STUCK))]
     assert gaps == [5, 10, 20]
     assert "workers.stuck" in warnings(run)
+
+
+def test_hosts_take_turns_if_the_workers_of_one_are_always_deaf(monkeypatch):
+    run, take_more = deaf_site(2), Workload._take_more
+    bad = min((node.name for node in run.nodes), key=tickets.lot)
+    monkeypatch.setattr(Workload, "_take_more", lambda load, one: one.factory == bad or take_more(load, one))
+    assert run.until(600).jobs_started("app") > 0
+
+
+def test_a_passed_check_does_not_show_that_replacing_a_deaf_worker_has_helped(monkeypatch):
+    run = deaf_site(3)
+    monkeypatch.setattr(Workload, "_take_more", lambda *_: None)
+    check(run, lambda _: True, 400)
+    assert len(run.asked_to_leave) == 1
 
 
 def test_a_stuck_worker_that_ignores_the_request_is_reported_with_the_command_that_kills_it(monkeypatch):
@@ -221,6 +262,25 @@ def test_only_one_worker_is_replaced_in_five_minutes_if_all_are_unhealthy():
     assert warnings(run) == ["workers.unhealthy"]
 
 
+def test_replacing_backs_off_if_the_checks_of_new_workers_pass_and_fail_later():
+    run, seen = site(jobs((9999, 1)), "min_machines_running = 6\n").until(100), set()
+    for now in range(100, 900):
+        for node in run.until(now).nodes:
+            for uuid in node.workers.keys() - seen:
+                node.tell(WorkerChecked(uuid, is_healthy=True))
+                run.clock.after(90, node.tell, WorkerChecked(uuid, is_healthy=False))
+                seen.add(uuid)
+    assert len(run.asked_to_leave) <= 7
+
+
+def test_health_does_not_advise_to_kill_an_unhealthy_worker_that_finishes_its_job(monkeypatch):
+    run = with_lengths(site(jobs((10, 1)), hosts=1), 3000).until(100)
+    check(run, lambda _: False, 10)
+    change_reports(monkeypatch, is_silent=True)
+    assert asked(run.until(400), UNHEALTHY)
+    assert IgnoredRequests().find(run.nodes[0].agent, 400) == []
+
+
 def test_unhealthy_workers_stay_while_a_broken_version_is_deployed(monkeypatch):
     deployed = Site(monkeypatch, 2, 4, STAYS + "min_machines_running = 4\n", NO_JOBS)
     deployed.deploy(BROKEN)
@@ -258,6 +318,15 @@ def test_the_rate_is_partial_while_a_factory_is_down_and_whole_after_its_restart
     assert rates(run.until(400).nodes[0]).is_partial
     run.nodes[1].boot()
     assert rates(run.until(440).nodes[0]).done_per_minute == pytest.approx(whole, rel=0.1)
+
+
+def test_the_rate_is_partial_if_one_worker_does_not_report_and_unknown_if_none_does(monkeypatch):
+    run = site("work_seconds = 2\njobs = [[0, 99999]]", hosts=1).until(100)
+    first, report_of = next(iter(workers(run))), Node.report_of
+    monkeypatch.setattr(Node, "report_of", lambda node, uuid: uuid != first and report_of(node, uuid))
+    assert rates(run.until(110).nodes[0]).is_partial
+    change_events(monkeypatch, reports=())
+    assert rates(run.until(200).nodes[0]).done_per_minute is None
 
 
 def test_gossip_does_not_grow_with_the_number_of_jobs(monkeypatch):

@@ -121,7 +121,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "workers": ("", "this factory's long-running workers; left out if there are none"),
         "jobs": ("", "how the jobs are getting on; left out if nothing of that is known"),
         "replaced": ("", "left out unless any factory has replaced a faulty worker in the last two hours"),
-        "replaced_age": ("deciseconds", "time since then, if it was this factory"),
+        "replaced_age": ("deciseconds", "time since this factory last did so, within two hours"),
     },
     "Jobs": {
         "done_per_minute": ("jobs", "attempts that have ended in the last minute; nil if unknown"),
@@ -134,9 +134,10 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         ),
     },
     "Replaced": {
-        "streak": ("machines", "faulty workers replaced in a row, if this factory has replaced the last"),
-        "successor_works": ("", "a worker created here since then has begun a job or passed a health check"),
-        "successor_is_faulty": ("", "a worker created here since then is stuck or unhealthy"),
+        "streak": ("machines", "faulty workers that the space has replaced in a row without helping"),
+        "was_unhealthy": ("", "the last of them had failed its health check; otherwise it was stuck"),
+        "successor_works": ("", "a worker created here since then has shown that it lacks that fault"),
+        "successor_is_faulty": ("", "one created here since any of them turned faulty in ten minutes"),
     },
     "Workers": {
         "count": ("machines", "long-running workers that were not asked to leave"),

@@ -14,7 +14,8 @@ inputs always give the same outputs, byte for byte; recordings and the simulatio
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from random import Random
 from typing import ClassVar, assert_never
 
@@ -244,7 +245,8 @@ class Agent:
                 continue
             changed[event.target], queue = target, target.local.queue
             if isinstance(event, events.QueueAnswered):
-                self._take_answer(target, event, now)
+                with self._pausing_on_bug(target.name, now):
+                    self._take_answer(target, event, now)
             else:
                 queue.is_wanted_now |= event.is_back
                 queue.hurry(GAP_SECONDS_MIN if target.status.processors else GAP_SECONDS_COLD, now)
@@ -271,12 +273,13 @@ class Agent:
         """Take news of workers. Reports come every few seconds, so a decision follows only if need be."""
         if isinstance(event, WorkersReported):
             if target := self.scheduler.targets.get(event.target):
-                if target.watch.read_reports(event, target.space, now):
-                    self.scheduler.wake(now)
+                with self._pausing_on_bug(target.name, now):
+                    if target.watch.read_reports(event, target.space, now):
+                        self.scheduler.wake(now)
                 self._refresh([target], now)
         elif found := self._find(event.uuid):
             local, machine = found
-            machine.activity.check(is_healthy=event.is_healthy)
+            machine.activity.check(now, is_healthy=event.is_healthy)
             local.invalidate_counts()
             self.scheduler.target_changed(local.target.name, now)
 
@@ -303,14 +306,12 @@ class Agent:
         self._inbox.read_rows()
         updated = []
         for target in targets:
-            try:
+            with self._pausing_on_bug(target.name, now):
                 if target.space.is_dormant and now < target.space.next_update(now):
                     self.scheduler.effects += target.space.ask_if_due(now)
                 else:
                     updated.append(target)
                     self.scheduler.refresh(target, now)
-            except Exception as error:  # noqa: BLE001 (other targets carry on)
-                self._pause(target.name, error, now)
         self.scheduler.plan_asking()
         if now < self._next_decision_at():
             self._publish_rows(updated, now)
@@ -371,6 +372,13 @@ class Agent:
         if not self._outlives_bugs:
             raise error
         self._effects.append(events.ReportBug(event, error, target))
+
+    @contextmanager
+    def _pausing_on_bug(self, name: str, now: float) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001 (other targets carry on)
+            self._pause(name, error, now)
 
     def _pause(self, name: str, error: Exception, now: float) -> None:
         """Report a bug and pause its target, unless that is paused already."""

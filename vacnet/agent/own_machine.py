@@ -76,8 +76,8 @@ class OwnMachine(msgspec.Struct):
     """Since when another machine takes its place, because it has waited too long or its target was edited."""
     gpus: tuple[int, ...] = ()
     """Which of the host's GPUs it has."""
-    was_faulty: bool = False
-    """Whether it was stuck or unhealthy when it was asked to leave."""
+    was_stuck: bool = False
+    """Whether it was faulty, and known to have no job, when it was asked to leave."""
     activity: Activity = msgspec.field(default_factory=Activity)
 
     @property

@@ -174,8 +174,8 @@ def _jobs_to_wire(jobs: Jobs) -> WireJobs:
 
 
 def _replaced_to_wire(replaced: Replaced) -> WireReplaced:
-    streak = clamp(replaced.streak, constants.U7_MAX)
-    return WireReplaced(streak, replaced.successor_works, replaced.successor_is_faulty)
+    streak, *marks = astuple(replaced)
+    return WireReplaced(clamp(streak, constants.U7_MAX), *marks)
 
 
 def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:

@@ -388,7 +388,7 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     replaced: Replaced | None = None
     """None unless a faulty worker was replaced lately."""
     replaced_at: float | None = None
-    """When that was, if this host did it."""
+    """When this host last did so."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):

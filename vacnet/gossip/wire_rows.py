@@ -105,6 +105,7 @@ class WireReplaced(Struct, array_like=True, frozen=True, gc=False):
     """`Replaced` on the wire."""
 
     streak: U7
+    was_unhealthy: bool
     successor_works: bool
     successor_is_faulty: bool
 

@@ -37,7 +37,10 @@ class Replaced(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """What a host knows about the last faulty worker that any host has replaced."""
 
     streak: int = 0
-    """How many were replaced in a row, if this host has replaced the last of them."""
+    """How many were replaced in a row without helping."""
+    was_unhealthy: bool = False
+    """Otherwise it was stuck."""
     successor_works: bool = False
+    """Whether a worker that this host has created since then has shown that it lacks that fault."""
     successor_is_faulty: bool = False
-    """Both are about this host's workers that were created afterwards."""
+    """Whether one that it has created since any recent replacement has soon turned faulty."""

@@ -20,7 +20,7 @@ from vacnet.config.model import Proof
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import plural
 
-UNSIGNALLED_SECONDS = FAULTY_LEAVING_SECONDS = 30.0
+UNSIGNALLED_SECONDS = STUCK_LEAVING_SECONDS = 30.0
 OTHER_SIGNAL = (
     "set stop_signal to the signal that shuts the workers down gracefully, or yield_seconds to the time of "
     "the longest job; a script with a trap must forward the signal"
@@ -93,8 +93,8 @@ class IgnoredRequests:
             may_wait = target.demand.is_empty and target.definition.proof is Proof.FIZZLE
             has_shown_work = machine.proved_at is not None and not machine.proved_by_age
             return machine.leave_by + UNSIGNALLED_SECONDS if may_wait and not has_shown_work else math.inf
-        if machine.was_faulty and not machine.activity.running:
-            return machine.leave_by + FAULTY_LEAVING_SECONDS
+        if machine.was_stuck and not machine.activity.running:
+            return machine.leave_by + STUCK_LEAVING_SECONDS
         idle_since = max(machine.leave_by, self._idle_since.get(target.name, math.inf))
         longest = max(LEAVING_SECONDS, target.definition.yield_seconds)
         return min(idle_since + IDLE_LEAVING_SECONDS, machine.leave_by + longest)
@@ -102,7 +102,7 @@ class IgnoredRequests:
 
 def _how_to_end(machine: OwnMachine, name: str) -> str:
     kill = f"`vacnet stop {name} --reason stuck`"
-    if machine.was_faulty:
+    if machine.was_stuck:
         return f"kill it with {kill}; a job that it holds may be lost"
     return f"{OTHER_SIGNAL if machine.definition.is_long_running else NO_SIGNAL}; {kill} kills a machine"
 

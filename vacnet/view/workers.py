@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
@@ -14,10 +13,10 @@ from vacnet.api.conditions import REPLACED_SHOWN_SECONDS, TargetProblem
 from vacnet.api.space import TargetState
 from vacnet.api.workers import JobRates, WorkerState
 from vacnet.decide.target_status import TargetReport, TargetStatus
+from vacnet.gossip.rows import TargetRow
 from vacnet.gossip.worker_rows import Jobs
 from vacnet.quantities import plural
 
-_SOLO = re.compile(r"(-P\s*|--pool[=\s]+)solo\b")
 _WARNINGS: Mapping[WorkerState, tuple[str, str, str]] = {
     WorkerState.STUCK: (
         "workers.stuck",
@@ -87,10 +86,16 @@ def rates_of(status: TargetStatus, reports: Collection[TargetReport], now: float
     counted = [row.jobs for row in live if row.jobs and row.jobs.done_per_minute is not None]
     if whole := [one for one in counted if one.is_whole_queue]:
         return _rates([max(whole, key=lambda one: one.done_per_minute or 0)], oldest, is_partial=False)
-    is_partial = status.machines_silent > 0 or any(
-        row.proven_running and not (row.jobs and row.jobs.done_per_minute is not None) for row in live
-    )
+    is_partial = status.machines_silent > 0 or any(map(_misses_workers, live))
     return _rates(counted, oldest, is_partial=is_partial and bool(counted))
+
+
+def _misses_workers(row: TargetRow) -> bool:
+    """Return whether a host has workers that have started up, and whose jobs it does not count."""
+    if not (row.workers and row.jobs and row.jobs.done_per_minute is not None):
+        return row.workers is not None and row.proven_running > 0
+    young = row.machines_running + row.machines_starting - row.proven_running
+    return row.workers.reporting < row.workers.count - young
 
 
 def _rates(counted: Collection[Jobs], oldest_seconds: float | None, *, is_partial: bool) -> JobRates:
@@ -125,10 +130,7 @@ def faulty_workers(agent: Agent, names: Mapping[str, str], now: float) -> Iterat
 
 
 def _is_suspect(machine: OwnMachine) -> bool:
-    activity, definition = machine.activity, machine.definition
-    if activity.state is WorkerState.SILENT and _SOLO.search(" ".join(definition.command)):
-        return False
-    return activity.is_overdue or activity.is_unhealthy
+    return machine.activity.is_overdue or machine.activity.is_unhealthy
 
 
 def _replaced(target: ScheduledTarget) -> TargetProblem:

@@ -99,7 +99,9 @@ const jobs = shape([
   ["is_whole_queue", flag], ["oldest_seconds", orNil(u32)],
 ]);
 
-const replaced = shape([["streak", whole(0, 127)], ["successor_works", flag], ["successor_is_faulty", flag]]);
+const replaced = shape([
+  ["streak", whole(0, 127)], ["was_unhealthy", flag], ["successor_works", flag], ["successor_is_faulty", flag],
+]);
 
 const hold = shape([
   ["number", u32], ["author", shown(0, 253)], ["age", u32], ["held", flag], ["reason", shown(0, 64)],

@@ -93,7 +93,7 @@ def test_only_deaf_and_frozen_workers_are_asked_to_leave(site):
     restarted.start()
 
     until(lambda: jobs["deaf"] <= set(apps["deaf"].ended()), 300, "the deaf worker's jobs have run")
-    print(f"the jobs had run after {time.monotonic() - began:.0f} s")  # noqa: T201
+    print(f"the jobs had run after {time.monotonic() - began:.0f} s")
     site.wait(
         lambda: "machines.not-leaving" in warnings(site).get("frozen", ()), "health names the frozen worker"
     )

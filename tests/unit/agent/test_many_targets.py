@@ -9,6 +9,8 @@ from msgspec.structs import replace
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.space_target import SpaceTarget
+from vacnet.agent.workers.news import WorkersReported
+from vacnet.agent.workers.watch import WorkerWatch
 from vacnet.api.rules import Rule
 from vacnet.config.model import Target
 from vacnet.config.queue import Queue, QueueKind
@@ -167,3 +169,15 @@ def test_a_job_in_a_queue_that_was_empty_for_long_starts_a_worker():
     agent, target = make_resting_agent()
     run_at_rest(agent, 31.0, 39.0, waiting=1)
     assert target.status.workers == 1
+
+
+@pytest.mark.parametrize(
+    ("method", "event"),
+    [("read_reports", WorkersReported("q0", ())), ("read_answer", events.QueueAnswered("q0", 0))],
+)
+def test_a_bug_in_following_the_workers_pauses_only_their_target(monkeypatch, method, event):
+    agent = make_agent(2)
+    agent._outlives_bugs = True
+    monkeypatch.setattr(WorkerWatch, method, lambda *_: 1 / 0)
+    agent.handle(event, 1.0)
+    assert [one.has_bug for one in agent.scheduler.targets.values()] == [True, False]

@@ -30,12 +30,18 @@ def next_faulty(
         if one.activity.is_faulty and target.rollout.group_of(one, now) not in plan.irreplaceable
     ]
     watch.faulty_since = min(watch.faulty_since, now) if faulty else math.inf
-    if not faulty or _is_behind(target):
+    if not faulty or _is_behind(target, now):
         return None, math.inf
     first = min(faulty, key=lambda one: (one.activity.is_busy, one.created_at))
     return first, max(watch.faulty_since + ANNOUNCE_SECONDS, watch.replacements.next_at)
 
 
-def _is_behind(target: ScheduledTarget) -> bool:
+def _is_behind(target: ScheduledTarget, now: float) -> bool:
+    """Return whether another host has a faulty worker, and has waited longer for its turn."""
+
+    def place(factory: str, replaced_at: float | None) -> tuple[float, int]:
+        return -math.inf if replaced_at is None else replaced_at, tickets.lot(factory)
+
+    own = place(target.claim.factory, target.watch.replacements.row(now)[1])
     others = (one for one in target.space.others() if one.live and one.row.workers and one.row.workers.faulty)
-    return any(tickets.lot(one.factory) < tickets.lot(target.claim.factory) for one in others)
+    return any(place(one.factory, one.row.replaced_at) < own for one in others)

@@ -169,7 +169,7 @@ class Leaving(msgspec.Struct):
         if machine is None or self.now < due:
             self.due = min(self.due, due)
             return []
-        self.target.watch.replacements.record(self.now)
+        self.target.watch.replacements.record(machine, self.now)
         self.target.space.source.woken()
         return [self._ask(machine, UNHEALTHY if machine.activity.is_unhealthy else STUCK)]
 
@@ -190,7 +190,7 @@ class Leaving(msgspec.Struct):
         return self.now >= old_at
 
     def _ask(self, machine: OwnMachine, reason: str) -> AskToLeave:
-        machine.was_faulty = machine.activity.is_faulty
+        machine.was_stuck = machine.activity.is_faulty and machine.activity.running == 0
         self.target.local.ask_to_leave(machine, self.now)
         self.target.space.mark_changed()
         self.due = self.now

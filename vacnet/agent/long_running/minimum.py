@@ -50,7 +50,7 @@ def own_minimum(target: ScheduledTarget) -> list[OwnMachine]:
     return sorted(workers, key=_value, reverse=True)[:count]
 
 
-def _value(worker: OwnMachine) -> tuple[tuple[bool, bool], bool, float]:
+def _value(worker: OwnMachine) -> tuple[tuple[bool, ...], bool, float]:
     return worker.activity.value, worker.proved_at is not None, worker.created_at
 
 

@@ -332,7 +332,7 @@ def _has_started_up(target: ScheduledTarget, machine: OwnMachine, now: float) ->
     return is_old_enough or machine.proved_at is not None
 
 
-def _order(machine: OwnMachine, missing: int) -> tuple[int, int, tuple[bool, bool], float]:
+def _order(machine: OwnMachine, missing: int) -> tuple[int, int, tuple[bool, ...], float]:
     """Order machines by the missing processors that they free, by size, idle ones first, then by deadline."""
     freed = min(machine.processors, max(1, missing))
     return -freed, machine.processors, machine.activity.value, machine.deadline_at

@@ -15,6 +15,8 @@ HELD_PART = 0.75
 """A message that was held for this part of that time may be what the worker waits for."""
 OCCUPIED_SECONDS = 15.0
 """A worker that was not seen idle for so long is occupied. One with short jobs never is."""
+UNREAD_SECONDS = 60.0
+"""A worker stays busy for so long while its reports cannot be read."""
 ANNOUNCE_SECONDS = 5.0
 """Long enough for other hosts to hear that a worker is no longer occupied."""
 
@@ -36,7 +38,11 @@ class Activity(msgspec.Struct):
     """The last one; None if it has never reported, or the broker cannot be read."""
     is_unhealthy: bool = False
     has_worked: bool = False
-    """Whether it has ever begun a job or passed its health check."""
+    has_passed: bool = False
+    """Whether it has ever begun a job, and ever passed its health check."""
+    faulty_since: float = math.inf
+    is_busy: bool = False
+    """Whether it may have a job: it has said so lately, or has fallen silent."""
     is_occupied: bool = False
     """What other hosts are told, so it changes less often than `is_busy`."""
     was_freed: bool = False
@@ -46,14 +52,10 @@ class Activity(msgspec.Struct):
     is_overdue: bool = False
     """Whether it has begun no job for `STUCK_SECONDS`, or has been silent, while jobs waited."""
     _may_hold_jobs: bool = False
+    _heard_at: float = -math.inf
     _idle_at: float = -math.inf
     _freed_at: float = -math.inf
     _progress_at: float = -math.inf
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether it may have a job. Celery's `-P solo` is silent during one."""
-        return self.report is not None and (self.report.running > 0 or self.report.is_silent)
 
     @property
     def is_faulty(self) -> bool:
@@ -80,12 +82,16 @@ class Activity(msgspec.Struct):
         return WorkerState.PAUSED if self.report.is_paused else WorkerState.IDLE
 
     @property
-    def value(self) -> tuple[bool, bool]:
+    def value(self) -> tuple[bool, ...]:
         """Workers with the least value leave first."""
-        return not self.is_faulty, self.is_busy
+        return not self.is_faulty, self.state is not WorkerState.SILENT, self.is_busy
 
-    def check(self, *, is_healthy: bool) -> None:
-        self.is_unhealthy, self.has_worked = not is_healthy, self.has_worked or is_healthy
+    def check(self, now: float, *, is_healthy: bool) -> None:
+        self.is_unhealthy, self.has_passed = not is_healthy, self.has_passed or is_healthy
+        self._note_fault(now)
+
+    def _note_fault(self, now: float) -> None:
+        self.faulty_since = min(self.faulty_since, now) if self.is_faulty else math.inf
 
     def read(self, report: WorkerReport | None, queue: Waiting, now: float) -> None:
         last, self.report = self.report, report
@@ -94,6 +100,18 @@ class Activity(msgspec.Struct):
         self.has_worked |= report is not None and bool(report.running or report.done)
         self.is_overdue = queue.until >= max(self._progress_at, queue.since) + STUCK_SECONDS
         self._may_hold_jobs = queue.held_seconds >= HELD_PART * STUCK_SECONDS
+        self._note_fault(now)
+        self._follow_use(now)
+
+    def forget(self) -> None:
+        """Let the next missing report count at once."""
+        self._heard_at = -math.inf
+
+    def _follow_use(self, now: float) -> None:
+        if self.report:
+            self.is_busy, self._heard_at = self.report.running > 0 or self.report.is_silent, now
+        elif now >= self._heard_at + UNREAD_SECONDS:
+            self.is_busy = False
         if not self.is_busy:
             self._freed_at = now if self.is_occupied else self._freed_at
             self._idle_at = now

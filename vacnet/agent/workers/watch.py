@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 
 import msgspec
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from vacnet.gossip.worker_rows import Jobs
 
 VALID_SECONDS_MIN = 15.0
 """Reports count for so long, or for as long as an answer of the queue."""
+_SOLO = re.compile(r"(-P\s*|--pool[=\s]+)solo\b")
 
 
 class WorkerWatch(msgspec.Struct):
@@ -39,7 +41,7 @@ class WorkerWatch(msgspec.Struct):
     _counted: dict[str, WorkerReport] = msgspec.field(default_factory=dict)
     _valid_until: float = math.inf
     _counters: QueueCounters | None = None
-    _counters_valid_until: float = math.inf
+    _answer_valid_until: float = math.inf
     _oldest_seconds: float | None = None
 
     def read_reports(self, event: WorkersReported, space: SpaceTarget, now: float) -> bool:
@@ -50,14 +52,13 @@ class WorkerWatch(msgspec.Struct):
         machines = local.unfinished()
         before = _verdicts(machines)
         for machine in machines:
-            machine.activity.read(reports.get(machine.uuid), waiting, now)
+            machine.activity.read(_understood(reports.get(machine.uuid), machine), waiting, now)
         local.invalidate_counts()
         space.mark_changed()
-        if event.reports is None:
-            self._valid_until = math.inf
+        self._valid_until = now + max(VALID_SECONDS_MIN, VALID_PERIODS * local.target.work_seconds)
+        if event.reports is None or (not reports and any(one.proved_at is not None for one in machines)):
             self.of_workers.lose_track()
         else:
-            self._valid_until = now + max(VALID_SECONDS_MIN, VALID_PERIODS * local.target.work_seconds)
             self._count_jobs(reports, machines, now)
         is_awaited = self.awaits_idle or space.status.demand.idle > 0
         return _verdicts(machines) != before or (
@@ -79,7 +80,8 @@ class WorkerWatch(msgspec.Struct):
         """Follow an answer that this factory got."""
         last, counters = self._counters, answer.counters
         self._counters, self._oldest_seconds = counters, answer.oldest_seconds
-        self._counters_valid_until = now + VALID_PERIODS * work_seconds if counters else math.inf
+        has_news = counters is not None or answer.oldest_seconds is not None
+        self._answer_valid_until = now + VALID_PERIODS * work_seconds if has_news else math.inf
         if counters:
             self.of_queue.add(*_increase(last or counters, counters.done, counters.failed), now)
         elif last:
@@ -87,19 +89,20 @@ class WorkerWatch(msgspec.Struct):
 
     def expire(self, space: SpaceTarget, now: float) -> None:
         """Forget news that has ceased to come."""
-        if now >= self._counters_valid_until:  # another factory polls now
-            self._counters, self._counters_valid_until = None, math.inf
+        if now >= self._answer_valid_until:  # another factory polls now
+            self._counters, self._oldest_seconds, self._answer_valid_until = None, None, math.inf
             self.of_queue.lose_track()
         if now >= self._valid_until:
-            name, has_workers = space.local.target.name, bool(space.local.unfinished())
-            self.read_reports(WorkersReported(name, None if has_workers else ()), space, now)
+            for machine in space.local.unfinished():
+                machine.activity.forget()
+            self.read_reports(WorkersReported(space.local.target.name, ()), space, now)
             self._valid_until = math.inf
 
     def next_change(self, now: float) -> float:
         """Return when `expire` is due, or the row changes although no news comes."""
         if self._valid_until < math.inf:
-            return min(self._valid_until, self._counters_valid_until)
-        return min(self._counters_valid_until, self.of_workers.next_change(now))
+            return min(self._valid_until, self._answer_valid_until)
+        return min(self._answer_valid_until, self.of_workers.next_change(now))
 
     def jobs(self, now: float) -> Jobs | None:
         is_whole_queue = self._counters is not None
@@ -120,6 +123,13 @@ class WorkerWatch(msgspec.Struct):
         if workers and workers.faulty and self.faulty_since == math.inf:
             workers = replace(workers, faulty=0)
         return replace(row, workers=workers, jobs=self.jobs(now), replaced=replaced, replaced_at=replaced_at)
+
+
+def _understood(report: WorkerReport | None, machine: OwnMachine) -> WorkerReport | None:
+    """Celery's `-P solo` is silent while it runs a job."""
+    if report and report.is_silent and _SOLO.search(" ".join(machine.definition.command)):
+        return replace(report, is_silent=False, running=1)
+    return report
 
 
 def _verdicts(machines: list[OwnMachine]) -> list[tuple[bool, bool]]:
