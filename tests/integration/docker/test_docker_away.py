@@ -266,3 +266,23 @@ async def test_nothing_is_lost_left_over_or_double_over_many_restarts_of_the_eng
     assert told <= {"200 done", "100 engine restarted"}, f"seed {seed}"
     assert "100 engine restarted" in told
     await host.record.close()
+
+
+@pytest.mark.slow
+async def test_a_health_check_has_no_result_if_the_engine_freezes_during_it(own_site, engine):
+    spec = own_site.spec("exec sleep 1000")
+    await own_site.driver().start(spec)
+    driver, begun = (
+        own_site.driver(timeouts=DockerTimeouts(ask_seconds=5.0)),
+        spec.directory / "joboutputs/begun",
+    )
+    line = "touch $JOBOUTPUTS/begun; sleep 1000"
+    check = asyncio.create_task(driver.run_check(spec.id, ["sh", "-c", line], 10.0))
+    await until(begun.exists)
+    os.kill(engine.pid, signal.SIGSTOP)
+    try:
+        with pytest.raises(AwayError):
+            await check
+    finally:
+        os.kill(engine.pid, signal.SIGCONT)
+    assert (await driver.run_check(spec.id, ["pidof", "sleep"], 120.0)).output.split() == ["1"]
