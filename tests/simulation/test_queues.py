@@ -7,6 +7,7 @@ from tests.simulation.workers import ASKS, QUICK, Run, at_hour
 from vacnet.agent.events import AskQueue, QueueAnswered, SettingsChanged, WakeOrdered
 from vacnet.agent.queues.asking import RETRY_SECONDS
 from vacnet.agent.readiness import Host
+from vacnet.agent.space_target import SpaceTarget
 from vacnet.decide.backoff import WindowState
 from vacnet.simulate.node import Node
 
@@ -264,3 +265,13 @@ def test_workers_that_say_290_are_followed_by_probes_alone(hosts, processors, co
         return Run(hosts, processors, {"t": (SHARE + QUICK + LONG_BACK_OFF, payload)}).until(500).useless("t")
 
     assert useless(290) == 0 < useless(200)
+
+
+@pytest.mark.medium
+def test_an_empty_queue_that_another_factory_polls_causes_no_update(monkeypatch):
+    run = Run(3, 4, {"app": ("target_share = 1\n" + ASKS, "jobs = [[99, 1]]")}).until(100)
+    updates, update = [], SpaceTarget.update
+    monkeypatch.setattr(SpaceTarget, "update", lambda *given: updates.append(given) or update(*given))
+    run.until(400)
+    assert not updates
+    assert all(run.status("app", node).answered_at > 385 for node in range(3))

@@ -95,8 +95,17 @@ class GossipInbox(msgspec.Struct):
     def _keep_rows(self, event: core.RowsChanged, now: float) -> None:
         if self.scheduler.targets.keys().isdisjoint(event.rows):
             return
-        self._unread.append((event, now))
-        if not all(self._is_still_empty(name, change, now) for name, change in event.rows.items()):
+        unread, has_news = {}, False
+        for name, change in event.rows.items():
+            is_repeated = self._is_still_empty(name, change, now)
+            has_news |= not is_repeated
+            space = self.scheduler.targets[name].space if is_repeated else None
+            if space and space.is_at_rest(now) and event.factory in space.totals.reports:
+                space.repeat_answer(event.factory, change.after, now)
+            else:
+                unread[name] = change
+        self._unread.append((msgspec.structs.replace(event, rows=unread), now))
+        if has_news:
             self.scheduler.wake(now + (URGENT_DELAY_SECONDS if event.urgent else self._routine_delay()))
 
     def _note_targets_elsewhere(self, event: core.RowsChanged, now: float) -> None:
@@ -109,7 +118,7 @@ class GossipInbox(msgspec.Struct):
                 self.scheduler.wake(now + self._routine_delay())
 
     def _is_still_empty(self, name: str, change: RowChange, now: float) -> bool:
-        """Return whether a row only says once more that no job waits; it is read when that expires."""
+        """Return whether a row only says once more that no job waits, which needs no decision."""
         target = self.scheduler.targets.get(name)
         if target is None or not target.demand.is_empty or target.space.source.needs_every_answer:
             return False
