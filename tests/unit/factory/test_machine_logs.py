@@ -1,5 +1,7 @@
 """The logs of many machines, with a real record and real files."""
 
+import os
+
 import pytest
 
 from tests import wording
@@ -75,3 +77,22 @@ async def test_a_deleted_log_is_mentioned_if_it_may_have_had_newer_lines(host):
         await (logs := host.logs()).begin(Selection(since=since))
         assert await new(logs) == expected
     wording.check(DELETED.decode())
+
+
+async def test_output_that_libvirt_has_moved_is_mentioned_if_it_may_be_wanted(host):
+    await host.start(1, b"new\n", kind="VM")
+    (moved := host.machines / machine(1).id / "console.log.0").touch()
+    os.utime(moved, (100, 100))
+    for since, is_mentioned in ((50, True), (150, False)):
+        await (logs := host.logs()).begin(Selection(since=since))
+        assert (bytes(moved) in (await new(logs))[0][1]) == is_mentioned
+
+
+async def test_a_log_that_cannot_be_read_does_not_hide_the_others(host):
+    await host.start(1, b"")
+    (host.machines / machine(1).id / "console.log").mkdir(parents=True)
+    await host.start(2, b"fine\n")
+    await (logs := host.logs()).begin(Selection())
+    (_, note), other = await new(logs)
+    assert other == (2, b"fine\n")
+    wording.check(note.decode())

@@ -11,6 +11,7 @@ import msgspec
 
 from vacnet.api.output import Output
 from vacnet.factory.control.console_log import POLL_SECONDS, LogReader, Place, Selection, remove_screen_codes
+from vacnet.machines.directory import modified_ns
 from vacnet.machines.spec import CONSOLE
 from vacnet.paths import exists
 from vacnet.record.rows import NamedMachine
@@ -92,6 +93,8 @@ class MachineLogs:
             log = self._machines / machine.id / CONSOLE
             if _ran_within(machine, start) and not exists(log.parent):
                 yield DELETED
+            elif _was_moved_within(log, start):
+                yield f"[vacnet: libvirt has moved earlier output to {log}.0]\n".encode()
             self._readers[machine] = LogReader(
                 log, start if isinstance(start, Place) else start.start_in(log)
             )
@@ -103,6 +106,13 @@ def _ran_within(machine: NamedMachine, start: Selection | Place) -> bool:
     if machine.started_wall is None or machine.ended_wall is None:
         return False
     return isinstance(start, Place) or (start.tail != 0 and machine.ended_wall >= start.since)
+
+
+def _was_moved_within(log: Path, start: Selection | Place) -> bool:
+    """Return whether virtlogd has begun a new file, and the previous one may have wanted output."""
+    if isinstance(start, Place) or start.tail is not None:
+        return False
+    return (modified_ns(log.parent, f"{log.name}.0") or -1) >= start.since * 10**9
 
 
 def _take_batch(pieces: Iterator[tuple[NamedMachine, bytes]]) -> Batch:
