@@ -7,7 +7,6 @@ import signal
 import subprocess
 import sys
 import time
-from itertools import pairwise
 from pathlib import Path
 
 import psutil
@@ -116,15 +115,6 @@ def test_since_leaves_out_older_lines_of_a_running_worker(space):
     since = time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(second))
     assert logs(space, "worker", "--space", "--since", since).stdout == f"{short(worker)} | newer\n"
     assert logs(space, worker.id, "--factory", "factory2", "--since", since).stdout == "newer\n"
-
-
-def test_long_outputs_of_several_hosts_are_not_mixed(space):
-    for member in space.members:
-        say(member, workers(member)[1], "a line of a long traceback\n" * 100_000)
-    names = [line.partition(" ")[0] for line in logs(space, "worker", "--space").stdout.splitlines()]
-    hosts = [name.partition("-")[0] for name in names]
-    assert len(names) > 200_000
-    assert sum(one != before for before, one in pairwise(hosts)) == 1
 
 
 def test_following_shows_ending_and_new_workers_and_ctrl_c_leaves_nothing_behind(space):

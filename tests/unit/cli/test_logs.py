@@ -4,6 +4,8 @@ import os
 import signal
 import subprocess
 import sys
+import threading
+from itertools import groupby
 
 import msgspec
 import pytest
@@ -14,6 +16,7 @@ from tests.support.canned_factory import answering
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from vacnet.api.answers import ErrorAnswer, Events
 from vacnet.api.output import Output
+from vacnet.cli.hosts.streams import merged
 from vacnet.cli.logs import EventFilter, select_events
 from vacnet.exits import Exit
 from vacnet.problems import Problem
@@ -156,3 +159,15 @@ def test_a_workers_output_cannot_control_the_terminal(vacnet, short_path, monkey
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     with answering(short_path / "control.sock", {"/v1/targets/a/output": sent}) as socket:
         assert vacnet("logs", "--target", "a", socket=socket).stdout == "m\\x07 | \\x1b[2J\\xff\n"
+
+
+def test_factories_that_send_at_the_same_time_are_not_mixed():
+    together = threading.Barrier(3)
+
+    def read(factory):
+        together.wait()
+        yield from [Output(factory=factory, machine="m", lines=b"x\n")] * 1000
+        yield Output(factory=factory)
+
+    senders = [one.factory for one in merged(["a", "b", "c"], read) if isinstance(one, Output)]
+    assert [len(list(run)) for _, run in groupby(senders)] == [1000] * 3
