@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.engines.ready import wait_until_it_answers
 
-PACKAGES = ("podman", "runc", "busybox-static")
+PACKAGES = ("podman", "runc", "busybox-static", "catatonit")
 READY_SECONDS = 60
 # Podman's usual limits need CAP_SYS_RESOURCE, and its usual cgroups systemd. Test hosts lack both.
 _SETTINGS = """\
@@ -29,7 +29,9 @@ def probe_podman() -> str:
     """Return why there can be no private Podman here; empty when there can."""
     if os.geteuid():
         return "a private Podman needs root"
-    return "" if shutil.which("podman") else "podman is not installed"
+    return next(
+        (f"{name} is not installed" for name in ("podman", "catatonit") if not shutil.which(name)), ""
+    )
 
 
 @contextmanager

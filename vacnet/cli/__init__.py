@@ -194,6 +194,8 @@ def _explain_wrong_use(error: CycloptsError) -> str:
             return f'unknown command "{unused}"; {_COMMAND_HINTS[unused]}'
         case UnknownCommandError():
             return message.partition(" Available commands")[0]
+        case UnknownOptionError() if error.command_chain == ("exec",):
+            message = f"{message.partition('. ')[0].rstrip('.')}; put -- before the command to run"
         case UnknownOptionError(token=token) if (option := token.keyword or token.value) in _OPTION_HINTS:
             return f"unknown option {option}; {_OPTION_HINTS[option]}"
         case MissingArgumentError():

@@ -101,12 +101,17 @@ and then `vacnet space`.
 To deploy a change to all hosts, run `vacnet config push`.
 To roll back, run `vacnet config push --undo`.
 
-Exit codes (`vacnet health` has its own):
+Exit codes (`vacnet health` and `vacnet exec` have their own):
 
 """ + "".join(f"{code.value:>4}  {code.meaning}\n" for code in Exit)
 
 COMMAND_EPILOGUE = "The exit code is 0 on success. `vacnet --help` lists the other exit codes."
 HEALTH_EPILOGUE = "Exit codes: 0 OK, 1 WARNING, 2 CRITICAL (also if the factory does not respond), 3 UNKNOWN."
+EXEC_EPILOGUE = (
+    "The exit code is that of the command. It is 125 if vacnet cannot start the command, 126 if the program "
+    "cannot be run, and 127 if it is missing. `vacnet --help` lists the codes for wrong names and settings."
+)
+_OWN_EPILOGUES = {"health": HEALTH_EPILOGUE, "exec": EXEC_EPILOGUE}
 
 SECTIONS = {
     "Everyday commands": {
@@ -127,6 +132,10 @@ SECTIONS = {
         "logs": (
             "logs:logs",
             "Show the output of a worker or of a target's workers, or else the factory's events.",
+        ),
+        "exec": (
+            "execute:execute",
+            "Run a command or a shell as a worker would run, for migrations and debugging.",
         ),
     },
     "Maintenance": {
@@ -213,7 +222,7 @@ def build(*, overview: bool = False) -> App:
     for order, (name, (place, line)) in enumerate(COMMANDS.items()):
         options = {"help": line} if overview else {}
         if not place.endswith(":app"):  # a group has its own epilogue
-            options["help_epilogue"] = HEALTH_EPILOGUE if name == "health" else COMMAND_EPILOGUE
+            options["help_epilogue"] = _OWN_EPILOGUES.get(name, COMMAND_EPILOGUE)
         app.command(f"vacnet.cli.{place}", name=name, group=panel_of[name], sort_key=order, **options)
     return app
 

@@ -25,6 +25,7 @@ from vacnet.config.site import Settings
 from vacnet.drivers.host import is_low_on_inodes
 from vacnet.drivers.openstack.offer import Offer
 from vacnet.gossip.rows import RowCondition, SharedSettings
+from vacnet.host.identity import build_identity
 from vacnet.machines.driver import Driver
 from vacnet.machines.spec import HostIdentity
 from vacnet.problems import Problem
@@ -68,25 +69,7 @@ class HostClock:
 
 def host_identity(settings: Settings, owner: str) -> HostIdentity:
     """Return what machines are told about this host. `owner` labels the factory's objects in engines."""
-    factory = settings.factory
-    host, dot, domain = factory.name.partition(".")
-    pins = factory.pin_processors and not settings.openstack.cloud
-    return HostIdentity(
-        factory=factory.name,
-        labelled=owner,
-        space=settings.space.name,
-        boot_id=boot_id(),
-        host=host,
-        domain=dot + domain,
-        machine_name_pattern=factory.machine_name_pattern,
-        site=factory.site,
-        pinned_processors=factory.processors if pins else 0,
-        benchmark_name=factory.benchmark_name,
-        benchmark_per_processor=factory.benchmark_per_processor,
-        machinefeatures_options=factory.machinefeatures_options,
-        user_data_options=settings.user_data_options,
-        user_data_files=settings.user_data_files,
-    )
+    return build_identity(settings, owner, boot_id())
 
 
 async def tick(seconds: float) -> None:

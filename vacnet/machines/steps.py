@@ -16,7 +16,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from vacnet.agent.events import MachineAdopted, MachineEnded, MachineNotMade, MachineProved, MachineStarted
-from vacnet.config.model import PROXY_OPTION
 from vacnet.disk import write_atomically
 from vacnet.machines import directory
 from vacnet.machines.driver import (
@@ -31,7 +30,7 @@ from vacnet.machines.lifecycle import State, Step
 from vacnet.machines.machine import IDLE_REASONS, Machine, MachineContext
 from vacnet.machines.rows import build_finish, build_row, describe_unfinished, time_columns
 from vacnet.machines.spec import JOBOUTPUTS
-from vacnet.machines.user_data import TemplateValues, check_program, substitute
+from vacnet.machines.user_data import check_program, fetch_sources, substitute
 from vacnet.outcomes import judge
 from vacnet.quantities import size
 from vacnet.record.rows import Column
@@ -136,17 +135,8 @@ class Steps:
 
     async def sources_fetch(self) -> None:
         """Fetch the user_data template and the files for it, and the target's token."""
-        spec, host, sources = self.machine.spec, self.context.host, self.context.sources
-        target = spec.target
-        template = await sources.template(target) if target.user_data else None
-        names = {**host.user_data_files, **target.user_data_files}
-        files = {key: await sources.file(target, name) for key, name in names.items()}
-        if target.needs_proxy:
-            files[PROXY_OPTION] = await sources.proxy(target, spec.deadline_wall)
-        self.machine.token = await sources.token(target) if target.has_token else None
-        if template is not None:
-            options = {**host.user_data_options, **target.user_data_options}
-            self.machine.user_data = template.body, TemplateValues(spec, host, template.url, options, files)
+        machine, context = self.machine, self.context
+        machine.user_data, machine.token = await fetch_sources(machine.spec, context.host, context.sources)
 
     async def directory_prepare(self) -> None:
         """Create the machine's directory with all files that the machine reads."""

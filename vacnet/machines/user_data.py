@@ -14,10 +14,10 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from vacnet.config.model import KIND_OF_MODEL, Target
+from vacnet.config.model import KIND_OF_MODEL, PROXY_OPTION, Target
 from vacnet.config.text import normalize_user_data
 from vacnet.machines.driver import NoProgramError, StartFailedError
-from vacnet.machines.spec import PATH_NAMES, USER_DATA, HostIdentity, Spec, machine_paths, token_path
+from vacnet.machines.spec import PATH_NAMES, USER_DATA, HostIdentity, Sources, Spec, machine_paths, token_path
 from vacnet.paths import exists
 from vacnet.problems import Problem
 
@@ -34,6 +34,27 @@ class TemplateValues(msgspec.Struct, frozen=True):
     options: Mapping[str, str] = msgspec.field(default_factory=dict)
     files: Mapping[str, bytes] = msgspec.field(default_factory=dict)
     """The contents of the files named by `user_data_file_XXX` options; the key is XXX."""
+
+
+async def fetch_sources(
+    spec: Spec, host: HostIdentity, sources: Sources
+) -> tuple[tuple[bytes, TemplateValues] | None, bytes | None]:
+    """Return a machine's template with its values, and the target's token; None for what it does not have.
+
+    Raises:
+        UnavailableError: something cannot be read at the moment.
+    """
+    target = spec.target
+    template = await sources.template(target) if target.user_data else None
+    names = {**host.user_data_files, **target.user_data_files}
+    files = {key: await sources.file(target, name) for key, name in names.items()}
+    if target.needs_proxy:
+        files[PROXY_OPTION] = await sources.proxy(target, spec.deadline_wall)
+    token = await sources.token(target) if target.has_token else None
+    if template is None:
+        return None, token
+    options = {**host.user_data_options, **target.user_data_options}
+    return (template.body, TemplateValues(spec, host, template.url, options, files)), token
 
 
 def _path(name: str) -> Callable[[TemplateValues], str]:

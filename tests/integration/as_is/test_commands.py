@@ -84,7 +84,7 @@ CONFIG = {
 }
 
 
-def _image(site):
+def image_with_dockerfile(site):
     """Write the image as `docker save` does, because `docker import` refuses STOPSIGNAL."""
     archive, file, layer = site.root / "image.tar", site.root / "image.sif", tiny_archive()
     layers = {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]}
@@ -114,7 +114,7 @@ async def test_an_image_keeps_what_its_dockerfile_says(site):
         "trap 'exit 0' USR1; echo $1 $ENTERED $KEPT $MODE $PWD >$JOBOUTPUTS/said; id -u >>$JOBOUTPUTS/said\n"
     )
     script += "while :; do sleep 0.05; done"
-    image, driver = _image(site), site.driver()
+    image, driver = image_with_dockerfile(site), site.driver()
     for word, command in (("own", ()), ("ours", ("sh", "-c", "exec sh $JOBOUTPUTS/worker ours"))):
         spec = machine(site, script, root_image=image, command=command, environment={"MODE": "site"})
         await driver.start(spec)

@@ -120,9 +120,7 @@ class ApptainerDriver(ProcessDriver):
         if repositories := spec.target.cvmfs_repositories:
             await check_cvmfs_in_time(CVMFS, repositories, self._files)
         image = await self.images.ensure_image(spec.target, self._program, self._files)
-        launch, config = await launch_of(spec, self._files), ImageConfig()
-        if spec.target.gets_one_signal:
-            config = await self._files.run(str(image), lambda: read_image_config(image))
+        launch, config = await launch_of(spec, self._files), await self._image_config(spec.target, image)
         found = await self._capabilities_for(spec.target)
         gpus = (
             await self._files.run("the GPUs", lambda: usable_gpus(spec.gpus, found.user))
@@ -132,6 +130,11 @@ class ApptainerDriver(ProcessDriver):
         command = build_command(spec, self._program, image, gpus, found.user_name)
         command = _with_own_name(replace(command, stop_signal=config.stop_signal), spec)
         return command if launch is NO_LAUNCH else _with_launch(command, spec.target, launch, config)
+
+    async def _image_config(self, target: Target, image: Path) -> ImageConfig:
+        if not target.gets_one_signal:
+            return ImageConfig()
+        return await self._files.run(str(image), lambda: read_image_config(image))
 
     def is_pulling(self, target: Target) -> bool:
         return self.images.is_pulling(target)

@@ -13,6 +13,7 @@ Source: Docker Engine API 1.41, "Attach to a container: Stream format" for the f
 
 from __future__ import annotations
 
+import os
 import socket
 import struct
 from collections.abc import Callable, Iterable, Iterator
@@ -25,6 +26,7 @@ from docker.errors import APIError, NotFound
 from docker.transport.unixconn import UnixHTTPAdapter, UnixHTTPConnection, UnixHTTPConnectionPool
 from docker.types import CancellableStream
 from docker.utils import parse_repository_tag
+from docker.utils.socket import frames_iter
 
 OLDEST_VERSION = "1.25"
 """The first version of the Engine API that supports mounts (Docker 1.13, 2017)."""
@@ -130,6 +132,16 @@ class Api(docker.api.APIClient):
             return None
         return data
 
+    def open_streams(self, container: str) -> socket.socket:
+        """Attach to the input and output of a container that has not started yet. See `stream_frames`."""
+        # No input must detach us. Docker takes an empty value for Ctrl-P Ctrl-Q; UTF-8 lacks these bytes.
+        keys = b"" if self.podman else b"\xff,\xfe"
+        parameters = {"stdin": 1, "stdout": 1, "stderr": 1, "stream": 1, "detachKeys": keys}
+        with self.attach_socket(container, parameters) as file:
+            connection = socket.socket(fileno=os.dup(file.fileno()))
+        connection.settimeout(None)
+        return connection
+
     def forbid_restarts(self, container: str) -> None:
         """Keep the engine from restarting a container after its end."""
         policy: Any = {"Name": "no"}
@@ -194,6 +206,11 @@ class Api(docker.api.APIClient):
         """Pull an image, and yield the engine's progress messages."""
         repository, tag = parse_repository_tag(image)
         yield from self.pull(repository, tag, stream=True, decode=True, auth_config=credentials or None)
+
+
+def stream_frames(connection: socket.socket, *, has_terminal: bool) -> Iterator[tuple[int, bytes]]:
+    """Yield what an attached container writes, with 1 for its stdout or terminal and 2 for its stderr."""
+    yield from frames_iter(connection, has_terminal)  # type: ignore[no-untyped-call] # stubs
 
 
 def split_frames(stream: Iterable[bytes]) -> Iterator[bytes]:

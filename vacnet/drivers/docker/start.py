@@ -130,7 +130,7 @@ class ContainerStarter:
         if container.never_ran:
             if spec.has_token:
                 await self._restrict_token(spec)
-            await self._client.make(lambda api: api.start(container.id))
+            await self._client.make(partial(self._send_start, container.id))
         return container.id
 
     async def _create(self, spec: Spec, launch: Launch, log_driver: str) -> Container:
@@ -149,7 +149,7 @@ class ContainerStarter:
                 log_driver=log_driver,
             )
             try:
-                created = await self._client.make(partial(_create, plan))
+                created = await self._client.make(partial(self._send_plan, plan))
             except RefusalError as refusal:
                 if name_is_taken(refusal):
                     return await self._find_by_name(spec)
@@ -170,6 +170,12 @@ class ContainerStarter:
             f"image {image} keeps disappearing from this host after it is pulled",
             "look for a job that removes images, such as `docker image prune --all`",
         )
+
+    def _send_plan(self, plan: ContainerPlan, api: Api) -> dict[str, Any]:
+        return api.create(plan.body(), plan.spec.name)
+
+    def _send_start(self, container: str, api: Api) -> None:
+        api.start(container)
 
     async def _restrict_token(self, spec: Spec) -> None:
         """Let only the image's user read the machine's token, if the uid of that user is known.
@@ -219,10 +225,6 @@ class ContainerStarter:
         if machine_id_from_labels(labels, spec.owner) == spec.id:
             return parse_container(data, spec.id)
         raise name_taken_error(spec, f"container {data['Id'][:12]}", labels, "rename that container")
-
-
-def _create(plan: ContainerPlan, api: Api) -> dict[str, Any]:
-    return api.create(plan.body(), plan.spec.name)
 
 
 def _log_created(plan: ContainerPlan, created: dict[str, Any]) -> None:

@@ -107,6 +107,7 @@ def run_payload(
     try:
         # First what needs our privileges, then the user, then what a change of user resets.
         join_machine(plan, output)
+        _attach(private)
         if join:
             join()
         become_user(plan)
@@ -138,6 +139,13 @@ def join_machine(plan: Plan, output: int) -> None:
     os.dup2(output, 1)
     os.dup2(output, 2)
     os.umask(0o022)
+
+
+def _attach(private: PrivatePlan) -> None:
+    for number, handle in enumerate(private.get("streams", ())):
+        os.dup2(handle, number)
+    if terminal := private.get("terminal"):  # the first one that the leader of a session opens controls it
+        os.close(os.open(terminal, os.O_RDWR))
 
 
 def become_user(plan: Plan) -> None:

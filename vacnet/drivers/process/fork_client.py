@@ -12,6 +12,7 @@ import os
 import socket
 import subprocess
 import sys
+from collections.abc import Collection
 from pathlib import Path
 
 import vacnet
@@ -42,7 +43,9 @@ def small_python(module: str, *words: str) -> tuple[list[str], dict[str, str]]:
 class ForkServer:
     """Starts supervisors through a fork server, which is itself started on first use."""
 
-    def __init__(self) -> None:
+    def __init__(self, streams: Collection[int] = ()) -> None:
+        """`streams` are file descriptors that supervisors inherit."""
+        self._streams = streams
         self._socket: socket.socket | None = None
         self._process: subprocess.Popen[bytes] | None = None
         self._waiting: dict[str, asyncio.Future[str]] = {}
@@ -104,14 +107,15 @@ class ForkServer:
     def _start(self) -> socket.socket:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setblocking(False)  # noqa: FBT003 (socket's own signature)
-        command, variables = small_python("vacnet.drivers.process.supervisor", str(theirs.fileno()))
+        handles = (theirs.fileno(), *self._streams)
+        command, variables = small_python("vacnet.drivers.process.supervisor", *map(str, handles))
         with theirs:
             self._process = subprocess.Popen(  # noqa: S603 (all arguments are ours)
                 command,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 env=variables,
-                pass_fds=(theirs.fileno(),),
+                pass_fds=handles,
                 start_new_session=True,
                 cwd="/",
             )

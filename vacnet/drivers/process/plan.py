@@ -83,6 +83,10 @@ class PrivatePlan(TypedDict):
     environment: dict[str, str]
     directory: str
     """The working directory; empty means the plan's `scratch`."""
+    streams: NotRequired[list[int]]
+    """For `vacnet exec`: file descriptors of the fork server that become stdin, stdout and stderr."""
+    terminal: NotRequired[str]
+    """The path of the controlling terminal."""
 
 
 class EngineFolder(msgspec.Struct, frozen=True):

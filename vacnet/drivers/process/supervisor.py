@@ -311,7 +311,8 @@ _PACKET_BYTES_MAX = 8192
 def main() -> None:
     """Fork supervisors on request until the factory ends. `argv[1]` is the file descriptor of the socket."""
     factory = int(sys.argv[1])
-    os.set_inheritable(factory, False)  # noqa: FBT003 (os's own signature)
+    for handle in sys.argv[1:]:  # the others are the `streams` of a `PrivatePlan`
+        os.set_inheritable(int(handle), False)  # noqa: FBT003 (os's own signature)
     system_calls.set_name("vacnet-template")
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     gc.disable()
