@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.brokers.connections import invalid
@@ -87,7 +88,7 @@ class QueueCounter:
                 self._awaits_job = not count.waiting
                 asyncio.get_running_loop().call_soon(self._announce)  # once the caller has used the answer
                 running = count.running and _in_range(count.running)
-                return Count(_in_range(count.waiting), running, count.has_moved)
+                return replace(count, waiting=_in_range(count.waiting), running=running)
             self._awaits_job = True
             self._variables.forget()
         raise UnavailableError(problem.about(f"no job count from the {queue.kind} queue"))

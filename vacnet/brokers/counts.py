@@ -8,19 +8,24 @@ from abc import ABC, abstractmethod
 
 import msgspec
 
+from vacnet.agent.workers.news import QueueCounters
+
 JOBS_MAX = 999_999_999
 """A larger answer counts as this, which fits into a target's row."""
+COUNTER_MAX = 1 << 50
 _NUMBER = re.compile(r"[0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?")
 
 
 class Count(msgspec.Struct, frozen=True):
-    """The first three fields mean the same as in `QueueAnswered`."""
+    """The other fields mean the same as in `QueueAnswered`."""
 
     waiting: int
     running: int | None = None
     has_moved: bool = False
     is_replica: bool = False
     """Whether the server only has a copy of the queue, from which no worker can take jobs."""
+    oldest_seconds: float | None = None
+    counters: QueueCounters | None = None
 
 
 class QueueName(msgspec.Struct, frozen=True):

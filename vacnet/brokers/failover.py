@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Iterator
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.brokers.connections import MISTAKES
 from vacnet.brokers.counts import Count
@@ -58,7 +59,8 @@ class Failover:
         # Workers that have failed over are not idle, and nothing could replace them.
         runs_elsewhere = any(other.running for other in others.values())
         has_moved = any(one.has_moved for one in (count, *others.values()))
-        return Count(count.waiting, 1 if count.running == 0 and runs_elsewhere else count.running, has_moved)
+        running = 1 if count.running == 0 and runs_elsewhere else count.running
+        return replace(count, running=running, has_moved=has_moved, is_replica=False)
 
     async def _poll(self, *, may_share: bool) -> dict[Poller, Count]:
         """Return the answers in the order of the addresses. Wait for one that was down only if all are."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
+import time
 from base64 import b64encode
 from contextlib import suppress
 from typing import Any
@@ -21,8 +22,9 @@ from aiormq.connection import TransportFactory
 from pamqp.constants import DOMAIN_REGEX
 from yarl import URL
 
+from vacnet.agent.workers.news import QueueCounters
 from vacnet.brokers.connections import WRONG_PASSWORD, Link
-from vacnet.brokers.counts import Client, Count
+from vacnet.brokers.counts import COUNTER_MAX, Client, Count
 from vacnet.brokers.web import Endpoint
 from vacnet.config.queue import USUAL_NAMES, Queue, QueueKind, Server
 from vacnet.machines.driver import UnavailableError
@@ -43,6 +45,8 @@ class _Counters(msgspec.Struct, frozen=True):
 class _Statistics(msgspec.Struct, frozen=True):
     messages_unacknowledged: int = 0
     message_stats: _Counters = _Counters()
+    head_message_timestamp: int = 0
+    """Only if the publisher has set it. The first message may be one that a worker holds."""
 
 
 class _Listed(msgspec.Struct, frozen=True):
@@ -63,7 +67,8 @@ class _Management:
         self._queues = f"{start}/api/queues/{quote(broker.database, safe='')}"
 
     async def statistics(self, name: str) -> _Statistics:
-        query = "columns=messages_unacknowledged,message_stats.deliver_get,message_stats.ack"
+        counters = "message_stats.deliver_get,message_stats.ack"
+        query = f"columns=messages_unacknowledged,head_message_timestamp,{counters}"
         answer = await self._get(f"/{quote(name, safe='')}?{query}")
         # RabbitMQ writes an empty object as []: `message_stats` is one until a worker has taken a message.
         fields = msgspec.convert(answer or {}, dict[str, object])
@@ -118,7 +123,19 @@ class RabbitClient(Client):
         self._handled = handled
         running = self._total({name: one.messages_unacknowledged for name, one in found.items()})
         # All that Celery's workers hold may be tasks for a later time.
-        return Count(waiting, min(running, 1) if self._kind is QueueKind.CELERY else running, has_moved)
+        running = min(running, 1) if self._kind is QueueKind.CELERY else running
+        own = {name: found[name] for name in self._names if name in found}
+        acknowledged = sum(one.message_stats.ack for one in own.values())
+        counters = (
+            QueueCounters(min(acknowledged, COUNTER_MAX)) if acknowledged > 0 else None
+        )  # some never do
+        return Count(waiting, running, has_moved, oldest_seconds=self._oldest_seconds(own), counters=counters)
+
+    def _oldest_seconds(self, found: dict[str, _Statistics]) -> float | None:
+        now = time.time()
+        heads = (one for name, one in found.items() if self._ready[name] and not one.messages_unacknowledged)
+        times = [one.head_message_timestamp for one in heads if 0 < one.head_message_timestamp <= now]
+        return now - min(times) if times else None
 
     async def unserved_queues(self) -> set[str]:
         """Return queues with messages but no consumer. Only the API can list queues."""

@@ -17,13 +17,15 @@ from typing import Any
 import msgspec
 from redis.exceptions import RedisError, ResponseError
 
+from vacnet.agent.workers.news import QueueCounters
 from vacnet.brokers.connections import TooLargeError
 from vacnet.brokers.counts import Client, Count
+from vacnet.brokers.redis_ages import AGES, Ends
 from vacnet.brokers.redis_connection import Command, refusal
 from vacnet.brokers.redis_layouts import LAYOUTS
 from vacnet.brokers.redis_pipeline import RedisPipeline, shared_pipeline
 from vacnet.brokers.redis_summaries import UNREAD_SECONDS
-from vacnet.config.queue import Queue, Server
+from vacnet.config.queue import Queue, QueueKind, Server
 from vacnet.machines.driver import UnavailableError
 
 
@@ -61,6 +63,11 @@ class RedisClient(Client):
         self._layout = LAYOUTS[queue.kind](queue, server, self._run)
         self._lists = self._layout.lists()
         self._entrances = self._layout.entrances()
+        self._ages = AGES[queue.kind](self._run, self._layout.prefix, queue.names())
+        self._has_equal_jobs = queue.kind is QueueKind.LIST
+        """Whether a new job may look like one that was seen before."""
+        self._counters: QueueCounters | None = None
+        self._may_read_counters = True
         self._on_change = on_change
         self._watch: tuple[Command, ...] = ()
         self._last: _Snapshot | None = None
@@ -155,20 +162,40 @@ class RedisClient(Client):
         self._layout.was_unused = self._was_unused()
         lengths, was_written = await self._read_lists()
         jobs = await self._layout.count(lengths, time.time())
-        last, self._last = self._last, _Snapshot(lengths, await self._ends(lengths), jobs.held)
+        ends = await self._ends(lengths)
+        hashes = {key: (hash(first), hash(last)) for key, (first, last) in ends.items()}
+        last, self._last = self._last, _Snapshot(lengths, hashes, jobs.held)
         has_moved = last is not None and self._last.has_moved_since(last, was_written=was_written)
         running = None if jobs.running is None else jobs.running + min(jobs.for_later, 1)
+        oldest_seconds = await self._oldest_seconds(jobs.waiting, ends, has_moved=has_moved)
+        await self._read_counters()
         self._generation, self._was_gap_reported = generation, False
-        return Count(jobs.waiting, running, has_moved, is_replica)
+        return Count(jobs.waiting, running, has_moved, is_replica, oldest_seconds, self._counters)
 
     def _was_unused(self) -> bool:
         """Return whether the last count was empty, and was made on the shared connection too."""
         return self.is_shared and self._generation is not None and bool(self._last and self._last.is_empty)
 
-    async def _ends(self, lengths: dict[str, int]) -> dict[str, tuple[int, int]]:
+    async def _ends(self, lengths: dict[str, int]) -> Ends:
         keys = [key for key, length in lengths.items() if length and self._layout.reads_jobs]
         jobs = iter(await self._run(*(("LINDEX", key, end) for key in keys for end in (0, -1))))
-        return {key: (hash(next(jobs)), hash(next(jobs))) for key in keys}
+        return {key: (next(jobs) or b"", next(jobs) or b"") for key in keys}
+
+    async def _oldest_seconds(self, waiting: int, ends: Ends, *, has_moved: bool) -> float | None:
+        if not waiting:
+            self._ages.note_empty(time.time())
+            return None
+        if has_moved and self._has_equal_jobs:
+            self._ages.forget_jobs()
+        of_waiting = {key: pair for key, pair in ends.items() if key in self._entrances and all(pair)}
+        return await self._ages.oldest_seconds(of_waiting, time.time())
+
+    async def _read_counters(self) -> None:
+        if self._may_read_counters and not self._was_unused():
+            try:
+                self._counters = await self._layout.counters()
+            except ResponseError:  # the user may only read the jobs
+                self._counters, self._may_read_counters = None, False
 
     def note_change(self, keys: set[str]) -> None:
         self._was_list_reported |= not keys.isdisjoint(self._lists)

@@ -12,7 +12,8 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from vacnet.brokers.counts import QueueName
+from vacnet.agent.workers.news import QueueCounters
+from vacnet.brokers.counts import COUNTER_MAX, QueueName
 from vacnet.brokers.redis_connection import Run
 from vacnet.brokers.redis_summaries import SummaryReader
 from vacnet.config.queue import Queue, QueueKind, Server
@@ -42,6 +43,10 @@ def decode(raw: bytes | None, kind: type[T]) -> T | None:
         return msgspec.json.decode(raw or b"", type=kind)
     except (msgspec.DecodeError, UnicodeError, RecursionError):
         return None
+
+
+def decode_counter(raw: bytes | None) -> int:
+    return min(max(decode(raw, int) or 0, 0), COUNTER_MAX) if raw else 0
 
 
 class Entries(Generic[T]):
@@ -77,7 +82,7 @@ class Layout:
 
     def __init__(self, queue: Queue, server: Server, run: Run) -> None:
         prefix = queue.prefix or self.usual_prefix
-        self._prefix = prefix and f"{prefix}:"
+        self.prefix = prefix and f"{prefix}:"
         self._names = queue.names()
         self._server, self._run = server, run
 
@@ -93,16 +98,20 @@ class Layout:
         """Count the jobs, given the lengths of `lists` and the Unix time."""
         return Jobs(sum(lengths.values()))
 
+    async def counters(self) -> QueueCounters | None:
+        """Return what the library has counted for these queues, unless each worker has its own counters."""
+        return None
+
     async def queue_at(self, key: str) -> QueueName | None:
         """Return the queue whose waiting jobs are in this list; None if the list is something else."""
         found = re.fullmatch(self.list_pattern, key)
         if not found:
             return None
         prefix, name = found.groups("")
-        return QueueName(name, None if prefix == self._prefix.removesuffix(":") else prefix)
+        return QueueName(name, None if prefix == self.prefix.removesuffix(":") else prefix)
 
     def _keys(self, *forms: str) -> list[str]:
-        return [self._prefix + form.format(name) for form in forms for name in self._names]
+        return [self.prefix + form.format(name) for form in forms for name in self._names]
 
     async def _for_each(self, *commands: tuple[Any, ...]) -> list[list[int]]:
         """Run commands for each queue, whose name replaces `{}` in the key; return the replies by command."""
@@ -196,11 +205,11 @@ class Celery(Layout):
 
     def __init__(self, queue: Queue, server: Server, run: Run) -> None:
         super().__init__(queue, server, run)
-        self._prefix = queue.prefix
+        self.prefix = queue.prefix
 
     @cached_property
     def _reader(self) -> _CeleryReader:
-        return _CeleryReader.shared(self._server, self._prefix)
+        return _CeleryReader.shared(self._server, self.prefix)
 
     def lists(self) -> list[str]:
         # Celery's manual suggests a colon to those who want all ten priorities.
@@ -227,7 +236,7 @@ class Celery(Layout):
             prefix = key.removesuffix(name)
             if await self._run(("EXISTS", f"{prefix}_kombu.binding.{name}")) == [1]:
                 return QueueName(name, prefix)
-        return QueueName(key.removeprefix(self._prefix)) if key.startswith(self._prefix) else None
+        return QueueName(key.removeprefix(self.prefix)) if key.startswith(self.prefix) else None
 
 
 # --- Dramatiq ---------------------------------------------------------------------------------------
@@ -278,10 +287,10 @@ class Dramatiq(Layout):
         """Return how many of the messages that are in no list some worker has. Nobody recovers the others."""
         if unlisted <= 0:
             return 0
-        (workers,) = await self._run(("ZRANGE", f"{self._prefix}__heartbeats__", 0, READ_MAX))
+        (workers,) = await self._run(("ZRANGE", f"{self.prefix}__heartbeats__", 0, READ_MAX))
         if len(workers) * len(self._names) > READ_MAX:
             return unlisted
-        starts = (f"{self._prefix}__acks__.{worker.decode()}" for worker in workers)
+        starts = (f"{self.prefix}__acks__.{worker.decode()}" for worker in workers)
         sizes = await self._run(*(("SCARD", f"{at}.{name}{suffix}") for at in starts for name in self._names))
         return min(unlisted, sum(map(int, sizes)))
 
@@ -351,7 +360,7 @@ class Sidekiq(Layout):
 
     @cached_property
     def _reader(self) -> _SidekiqReader:
-        return _SidekiqReader.shared(self._server, self._prefix)
+        return _SidekiqReader.shared(self._server, self.prefix)
 
     def lists(self) -> list[str]:
         return self._keys("queue:{}")
@@ -361,10 +370,20 @@ class Sidekiq(Layout):
         jobs = await self._reader.read(self._run) if self.reads_jobs else None
         # Any worker moves all due jobs to their queues, so one is enough for those that are not read.
         if jobs is None:
-            counts = await self._run(*(("ZCOUNT", key, 0, now) for key in _sidekiq_sets(self._prefix)))
+            counts = await self._run(*(("ZCOUNT", key, 0, now) for key in _sidekiq_sets(self.prefix)))
             return Jobs(ready + any(counts))
         due = sum(jobs.due[name] for name in self._names)
         return Jobs(ready + max(due, jobs.has_more_due), sum(jobs.running[name] for name in self._names))
+
+    async def counters(self) -> QueueCounters | None:
+        """Sidekiq only counts the jobs of all queues together."""
+        queues, counts = await self._run(
+            ("SRANDMEMBER", f"{self.prefix}queues", len(self._names) + 1),
+            ("MGET", f"{self.prefix}stat:processed", f"{self.prefix}stat:failed"),
+        )
+        if not {one.decode(errors="replace") for one in queues} <= set(self._names):
+            return None
+        return QueueCounters(*map(decode_counter, counts))
 
 
 class BullMq(Layout):
@@ -372,7 +391,7 @@ class BullMq(Layout):
 
     usual_prefix = "bull"
     list_pattern = r"(.+):(.+):wait"
-    _SCORES_PER_SECOND = 1000 * 4096
+    SCORES_PER_SECOND = 1000 * 4096
 
     def lists(self) -> list[str]:
         return self._keys("{}:wait", "{}:active")
@@ -384,7 +403,7 @@ class BullMq(Layout):
         replies = await self._for_each(
             ("HEXISTS", "{}:meta", "paused"),
             ("ZCARD", "{}:prioritized"),
-            ("ZCOUNT", "{}:delayed", 0, int(now * self._SCORES_PER_SECOND)),
+            ("ZCOUNT", "{}:delayed", 0, int(now * self.SCORES_PER_SECOND)),
         )
         queues = zip(self._keys("{}:wait"), *replies, strict=True)
         waiting = sum(lengths[key] + ranked + due for key, is_paused, ranked, due in queues if not is_paused)

@@ -130,7 +130,9 @@ class QueueAsker:
         except UnavailableError as error:
             self._note_failure(name, source, _of_target(name, error.problem))
         else:
-            answer = QueueAnswered(name, count.waiting, count.running, count.has_moved)
+            answer = QueueAnswered(
+                name, count.waiting, count.running, count.has_moved, count.oldest_seconds, count.counters
+            )
             if failure := self._failures.get(name):
                 failure.works_since = min(failure.works_since, self._clock())
         self._news.put_nowait(answer)

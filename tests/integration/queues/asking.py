@@ -4,6 +4,7 @@ import asyncio
 import time
 
 import pytest
+from msgspec.structs import replace
 
 from tests.integration.queues.brokers import PASSWORD
 from vacnet.brokers.counter import QueueCounter
@@ -36,6 +37,10 @@ class Asker:
         self.counter = QueueCounter(lambda: self.changes.put_nowait(None))
 
     async def count(self):
+        """Return the answer without its age and counters."""
+        return replace(await self.ask(), oldest_seconds=None, counters=None)
+
+    async def ask(self):
         return await self.counter.count(
             self.target, self.target.queue, self.ca_file, may_share=self.may_share
         )
@@ -44,9 +49,9 @@ class Asker:
         """Ask until the answer has these fields."""
         end = time.monotonic() + PATIENCE_SECONDS
         while True:
-            count = await self.count()
+            count = await self.ask()
             if all(getattr(count, field) == value for field, value in wanted.items()):
-                return count
+                return replace(count, oldest_seconds=None, counters=None)
             assert time.monotonic() < end, count
             await asyncio.sleep(0.05)
 

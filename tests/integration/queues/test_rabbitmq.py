@@ -6,16 +6,19 @@ import json
 import socket
 from base64 import b64encode
 from contextlib import ExitStack, closing
+from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 
+import aiormq
 import psutil
 import pytest
 
 from tests import wording
 from tests.integration.examples.site import Site
 from tests.integration.queues.applications import Application
-from tests.integration.queues.asking import uncounted
+from tests.integration.queues.asking import PATIENCE_SECONDS, uncounted
 from tests.integration.queues.brokers import PASSWORD, RabbitMq
+from vacnet.agent.workers.news import QueueCounters
 from vacnet.brokers.counts import Count
 
 pytestmark = [pytest.mark.engine("rabbitmq"), pytest.mark.engine("workers"), pytest.mark.slow]
@@ -59,6 +62,21 @@ async def test_a_queue_that_never_had_a_worker_is_counted_with_the_management_ap
     site.wait(lambda: has_statistics(rabbit, "new"), "the management API knows of the job")
     full = asker("celery", rabbit.url, name="new", management_url=rabbit.management_url)
     assert await full.count() == Count(1, 0)
+
+
+async def test_the_management_api_tells_the_age_of_a_message_and_counts_acknowledgements(site, rabbit, asker):
+    full = asker("rabbitmq", rabbit.url, name="stamped", management_url=rabbit.management_url)
+    async with aiormq.Connection(f"{rabbit.url}/") as connection:
+        channel = await connection.channel()
+        await channel.queue_declare("stamped")
+        an_hour_ago = aiormq.spec.Basic.Properties(timestamp=datetime.now(UTC) - timedelta(hours=1))
+        await channel.basic_publish(b"job", routing_key="stamped", properties=an_hour_ago)
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            while (count := await full.ask()).oldest_seconds is None:  # noqa: ASYNC110 (no event)
+                await asyncio.sleep(0.1)
+        assert (count.oldest_seconds // 600, count.counters) == (6, None)
+        await channel.basic_ack((await channel.basic_get("stamped")).delivery.delivery_tag)
+        await full.until(counters=QueueCounters(1), oldest_seconds=None)
 
 
 async def test_addresses_are_written_as_for_celery(rabbit, asker):

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.brokers.connections import TooLargeError
+from vacnet.brokers.counts import COUNTER_MAX
 from vacnet.brokers.redis_connection import Run, scored
 from vacnet.brokers.redis_layouts import (
     READ_MAX,
@@ -38,7 +39,7 @@ HELD_SECONDS = 10.0
 """How often held messages are read, and how old they must be. Most are acknowledged much sooner."""
 _JSON = "application/json"
 
-_Number = Annotated[int, msgspec.Meta(ge=0, le=1 << 50)]
+_Number = Annotated[int, msgspec.Meta(ge=0, le=COUNTER_MAX)]
 
 
 class _Envelope(msgspec.Struct, rename="kebab"):
@@ -46,7 +47,7 @@ class _Envelope(msgspec.Struct, rename="kebab"):
     body: bytes
 
 
-class Heartbeat(msgspec.Struct):
+class _Heartbeat(msgspec.Struct):
     """The event of that name, and those with which a worker goes online and offline."""
 
     hostname: Annotated[str, msgspec.Meta(max_length=500)]
@@ -59,19 +60,19 @@ class Heartbeat(msgspec.Struct):
     """The seconds between heartbeats."""
 
 
-def parse_heartbeat(message: bytes) -> Heartbeat | None:
+def _parse_heartbeat(message: bytes) -> _Heartbeat | None:
     """Return None for anything else, and for a heartbeat in another format than JSON, such as pickle."""
     envelope = decode(message, _Envelope)
-    return decode(envelope.body, Heartbeat) if envelope and envelope.content_type == _JSON else None
+    return decode(envelope.body, _Heartbeat) if envelope and envelope.content_type == _JSON else None
 
 
-def channel_start(queue: Queue, server: Server) -> str:
-    """Return what the channels of the workers' own events begin with."""
-    return f"{queue.prefix}/{int(server.database)}.celeryev/worker."
+def is_not_json(message: bytes) -> bool:
+    envelope = decode(message, _Envelope)
+    return envelope is not None and envelope.content_type != _JSON
 
 
 def subscribe(queue: Queue, server: Server, ca_file: str) -> Subscription:
-    start = channel_start(queue, server)
+    start = f"{queue.prefix}/{int(server.database)}.celeryev/worker."
     return Subscription(server, ca_file, [start + event for event in ("heartbeat", "online", "offline")])
 
 
@@ -90,7 +91,7 @@ class CeleryHeartbeats(Source):
         since_wall, self._fetched_wall = self._fetched_wall, time.time()
         messages, now = await self._subscription.fetch(), time.monotonic()
         heard = self._heard = {key: last for key, last in self._heard.items() if key[0] in machines}
-        for beat in filter(None, map(parse_heartbeat, messages)):
+        for beat in filter(None, map(_parse_heartbeat, messages)):
             name, _, host = beat.hostname.rpartition("@")
             wall = max(beat.timestamp, since_wall)  # the clock of a virtual machine may be behind
             uuid = machines.find(host, beat.pid, wall) or machines.find(name, 0, wall)

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from vacnet.brokers.redis_connection import Command
-from vacnet.brokers.redis_layouts import decode
+from vacnet.brokers.redis_layouts import decode, decode_counter
 from vacnet.brokers.workers.programs import Machines, Program, Reading
 from vacnet.brokers.workers.source import PROGRAMS_MAX, Source
 from vacnet.config.queue import Queue, Server
@@ -107,8 +107,8 @@ class RqWorkers(_Registry):
             if not any(fields):
                 continue
             state, good, bad, *more = fields
-            failed = _number(bad)
-            running, done = int(state == b"busy"), _number(good) + failed
+            failed = decode_counter(bad)
+            running, done = int(state == b"busy"), decode_counter(good) + failed
             program = Program(uuid, _key(member), running, done, failed, is_paused=bool(is_suspended))
             if more and more[-1]:
                 del self._own[member]
@@ -143,13 +143,11 @@ class SidekiqProcesses(_Registry):
                 last = before.get(member)
                 _, seen_at = self._beats[member] = last if last and last[0] == beat else (beat, now)
                 is_silent, is_paused = now > seen_at + BEAT_SECONDS_MAX, quiet in {b"true", b"1"}
-                programs.append(Program(uuid, _key(member), _number(busy), None, None, is_silent, is_paused))
+                programs.append(
+                    Program(uuid, _key(member), decode_counter(busy), None, None, is_silent, is_paused)
+                )
         return programs
 
 
 def _key(member: bytes) -> str:
     return member.decode(errors="replace")
-
-
-def _number(raw: bytes | None) -> int:
-    return int(raw) if raw and raw.isdigit() and len(raw) < 16 else 0  # noqa: PLR2004 (it fits into 64 bits)
