@@ -5,12 +5,14 @@ import signal
 
 import pytest
 
+from tests import wording
 from tests.integration.queues.applications import KINDS, Application, kill
 from tests.integration.queues.brokers import Redis
 from tests.integration.queues.reporting import NAME, in_host
 from tests.integration.queues.test_redis import PROGRAMS, RIGHTS, add_user, tls_url
 from vacnet.agent.workers.news import WorkerReport
 from vacnet.brokers.workers import celery, registries, source, subscription
+from vacnet.cli.checks.queues import QueueChecks
 
 pytestmark = [pytest.mark.engine("redis"), pytest.mark.engine("workers"), pytest.mark.slow]
 REPORTING = [one for one in KINDS if one.values[0] in {"celery", "rq", "sidekiq"}]
@@ -24,6 +26,14 @@ def _short_times(monkeypatch):
     monkeypatch.setattr(celery, "SILENT_SECONDS", 0.0)
     monkeypatch.setattr(celery, "HELD_SECONDS", 0.0)
     monkeypatch.setattr(registries, "BEAT_SECONDS_MAX", 7.0)
+
+
+async def checked(host):
+    """Return the codes of what `config check` says about the queue."""
+    problems = [problem for _, problem in await QueueChecks("").check(host.target)]
+    if problems:
+        wording.check(problems)
+    return [problem.code for problem in problems]
 
 
 def uuids(news):
@@ -88,13 +98,15 @@ async def test_the_hash_of_a_killed_rq_worker_is_not_taken_for_the_next_machine_
 
 @pytest.mark.parametrize("kind", ["celery", "rq"])
 async def test_counters_go_on_when_the_program_in_a_machine_is_restarted(site, reporter, kind):
-    app = Application(site, kind, Redis(site).url)
+    redis = Redis(site)
+    app = Application(site, kind, redis.url)
     host = reporter(app)
     machine, worker = host.start()
     app.submit()
     app.submit()
     await host.until(machine, done=2, running=0)
     kill(worker)
+    site.wait(lambda: "blocked_clients:0" in redis.run("info", "clients"), "no job can go to the dead worker")
     app.submit()
     app.start_worker(wrapper=in_host(NAME))
     await host.until(machine, done=3, running=0, is_silent=False)
@@ -165,6 +177,7 @@ async def test_celery_is_heard_with_a_prefix_over_tls_and_across_new_connections
     machine, _ = host.start("-n", name, "-E")
     app.submit()
     await host.until(machine, done=1)
+    assert await checked(host) == []
     assert redis.run("pubsub", "numsub", "{shop}/2.celeryev/task.multi").endswith("\n0")
 
 
@@ -190,6 +203,14 @@ async def test_without_the_right_to_subscribe_nothing_is_known_and_it_is_not_tri
     await host.wait(lambda _: redis.run("acl", "log"))
     assert [(await host.read()).reports for _ in range(3)] == [None] * 3
     assert redis.run("acl", "log").startswith("count\n1\n")
+    assert await checked(host) == ["queue.no-subscribe"]
+    redis.run("acl", "setuser", "counter", *CHANNELS)
+    assert await checked(host) == []
+
+
+async def test_a_server_without_channels_is_named_by_the_check(site, reporter):
+    redis = Redis(site, "--rename-command", "SUBSCRIBE", "")
+    assert await checked(reporter(Application(site, "celery", redis.url))) == ["queue.no-channels"]
 
 
 async def test_pickled_heartbeats_and_nonsense_are_left_alone(site, reporter):
@@ -201,6 +222,7 @@ async def test_pickled_heartbeats_and_nonsense_are_left_alone(site, reporter):
     app.start_worker(wrapper=in_host(NAME))
     app.submit()
     site.wait(app.ended, "the worker has gone online")
+    assert await checked(host) == ["queue.pickled-events"]
     for nonsense in ("", "[]", '{"content-type": "application/json", "body": "e30="}'):
         redis.run("publish", "/0.celeryev/worker.heartbeat", nonsense)
     assert (await host.read()).reports == ()

@@ -158,3 +158,33 @@ def test_a_workers_missing_or_wrong_flags_are_named(problems, case):
 )
 def test_a_worker_with_the_right_flags_or_behind_a_script_gets_no_advice(problems, command, kind):
     assert advice(problems, command, kind, ", name = ['a', 'b']") == []
+
+
+UNSEEN = {
+    "--without-heartbeat": "queue.no-heartbeat",
+    "-n worker1": "queue.hidden-host-name",
+    "--hostname=mail@shop.example.org": "queue.hidden-host-name",
+    "-P solo": "queue.solo-pool",
+}
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("flag", UNSEEN)
+def test_a_flag_that_hides_what_celery_does_is_named(problems, tmp_path, flag):
+    command = f"env celery -A shop worker {GOOD_FLAGS} {flag}"
+    expect(advice(problems, command, "celery"), UNSEEN[flag])
+    file = tmp_path / "etc/shop.env"
+    file.write_text(file.read_text().replace("redis:", "amqp:"))
+    assert UNSEEN[flag] not in [one["code"] for one in advice(problems, command, "celery")]
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("name", ["worker1@%h", "%n", "mail@", "${VACNET_MACHINE_NAME}"])
+def test_a_name_that_shows_the_machine_gets_no_advice(problems, name):
+    assert advice(problems, f"env celery -A shop worker {GOOD_FLAGS} -n {name}", "celery") == []
+
+
+@pytest.mark.medium
+def test_a_variable_that_hides_the_host_name_of_sidekiq_is_named(problems):
+    found = problems(f"command = 'true'\nenvironment = {{ DYNO = 'worker.1' }}\n{queue('sidekiq')}")
+    expect([one for one in found if one["code"] != "queue.unreachable"], "queue.hidden-host-name")

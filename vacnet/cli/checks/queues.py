@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 
 from vacnet.brokers.command import JobCounter
 from vacnet.brokers.counter import QueueCounter
 from vacnet.cli.checks.similar_queues import Counted, find_uncounted
-from vacnet.cli.checks.worker_flags import check_flags
+from vacnet.cli.checks.worker_flags import UNSEEN, check_flags
 from vacnet.config.model import Target
-from vacnet.config.queue import Queue, QueueKind
+from vacnet.config.queue import Queue, QueueKind, Server, Service
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
 from vacnet.host.checks import with_effect
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import read_launch
 from vacnet.problems import Problem, ProblemError
+from vacnet.tasks import Tasks
 
 Found = tuple[str, Problem]
 """An option, and what is wrong with it."""
@@ -27,6 +29,7 @@ class QueueChecks:
     def __init__(self, ca_file: str) -> None:
         self._ca_file = ca_file
         self._counted: dict[str, Counted] = {}
+        self._listening = Tasks[tuple[str, str], Problem | None]()
 
     async def check(self, target: Target) -> list[Found]:
         found = await _check_worker(target, target.queue) if target.queue else []
@@ -52,9 +55,21 @@ class QueueChecks:
             if not (failover := counter.failover):
                 return []
             self._counted[target.name] = Counted(target, failover.queue, failover.in_use.server, count)
-            return list(failover.problems(with_outages=True))  # a misspelt address looks like an outage
+            problems = list(failover.problems(with_outages=True))  # a misspelt address looks like an outage
         finally:
             await counter.close()
+        return problems + await self._check_heartbeats(target, failover.queue, failover.in_use.server)
+
+    async def _check_heartbeats(self, target: Target, queue: Queue, server: Server) -> list[Problem]:
+        if not (
+            target.is_long_running and queue.kind is QueueKind.CELERY and server.service is Service.REDIS
+        ):
+            return []
+        from vacnet.brokers.workers.celery_check import why_unheard  # most sites need no client of Redis
+
+        listen = partial(why_unheard, queue, server, self._ca_file)
+        problem = await self._listening.run((server.url, queue.prefix), listen)
+        return [with_effect(problem, UNSEEN)] if problem else []
 
     async def find_uncounted(self, targets: Sequence[Target]) -> list[tuple[Target, Problem]]:
         counted = [self._counted[one.name] for one in targets if one.name in self._counted]

@@ -15,6 +15,7 @@ import msgspec
 from vacnet.config.model import Model, Target
 from vacnet.config.queue import Queue, QueueKind
 from vacnet.drivers.host import host_directories
+from vacnet.host.checks import with_effect
 from vacnet.machines.environment import SYSTEM_PATH, Launch
 from vacnet.paths import is_file
 from vacnet.problems import Problem
@@ -28,6 +29,7 @@ _ACKS_LATE = (
 )
 _ON_OLD_CELERY = _ACKS_LATE.format("Celery's visibility_timeout (an hour)")
 _ON_RABBITMQ = _ACKS_LATE.format("RabbitMQ's consumer_timeout (30 minutes)")
+UNSEEN = "vacnet cannot tell whether the workers are busy, idle or stuck"
 _MINGLES = "waits a second for other workers when it starts"
 
 
@@ -36,6 +38,8 @@ def check_flags(target: Target, queue: Queue, launch: Launch) -> Iterator[Proble
     line = " ".join(target.command)
     if queue.kind is QueueKind.RQ:
         yield from _check_rq(line)
+    elif queue.kind is QueueKind.SIDEKIQ and target.is_long_running:
+        yield from _check_sidekiq(launch)
     elif queue.kind is QueueKind.CELERY and (found := re.search(r"\bcelery( .*?)?? worker(?!\S)(.*)", line)):
         worker = _Worker(target, queue, launch, flags=found[2])
         is_process = target.machine_model is Model.PROCESS
@@ -51,6 +55,12 @@ def _check_rq(line: str) -> Iterator[Problem]:
     if re.search(rf"({_PROGRAM}rq |\brq)worker(?!\S)(?!.* (--with-scheduler|-s)\b)", line):
         text = "delayed jobs and retries are counted when they are due, but this worker never starts them"
         yield Problem("queue.rq-scheduler", text, "add --with-scheduler")
+
+
+def _check_sidekiq(launch: Launch) -> Iterator[Problem]:
+    if launch.variables.get("DYNO") not in {None, launch.variables["VACNET_MACHINE_NAME"]}:
+        text = "Sidekiq reports the variable DYNO instead of its host name"
+        yield with_effect(Problem("queue.hidden-host-name", text, "remove that variable"), UNSEEN)
 
 
 def _is_airflow(target: Target, launch: Launch, line: str) -> bool:
@@ -95,6 +105,7 @@ class _Worker(msgspec.Struct, frozen=True):
         if not self._has(" -[ca]|--concurrency|--autoscale", *variables):
             advice["runs 16 tasks at once"] = self._concurrency_advice()
         yield from _advise("Airflow", advice)
+        yield from self._check_reports("-H", "--celery-hostname")
         if self._has(" -q|--queues", "AIRFLOW__OPERATORS__DEFAULT_QUEUE"):
             yield from self.check_names("-q")
         elif self.queue.name == ("celery",):  # any other name may well be the one in airflow.cfg
@@ -112,7 +123,27 @@ class _Worker(msgspec.Struct, frozen=True):
         if remedy := self._prefetch_advice(version):
             advice["prefetches tasks that other workers could start"] = remedy
         yield from _advise("Celery", advice)
+        yield from self._check_reports("-n", "--hostname")
         yield from self.check_names("-Q")
+
+    def _check_reports(self, short_flag: str, long_flag: str) -> Iterator[Problem]:
+        """Yield what keeps a factory from hearing the worker. The flags are those that name it."""
+        if not self.target.is_long_running or self.queue.expanded(self.launch.variables).is_on_rabbitmq:
+            return
+        named = re.search(rf" (?:{short_flag} ?|{long_flag}[= ])['\"]?([^\s'\"]+)", self.flags)
+        if self._has("--without-heartbeat"):
+            text = "with --without-heartbeat the worker does not report what it does"
+            yield with_effect(Problem("queue.no-heartbeat", text, "remove that flag"), UNSEEN)
+        elif named and _hides_host_name(named[1]):
+            text = f"the worker's name {named[1]} does not say which machine it runs in"
+            remedy = f"use {short_flag} {named[1].partition('@')[0] or 'celery'}@%h"
+            yield with_effect(Problem("queue.hidden-host-name", text, remedy), UNSEEN)
+        elif self._has(r" (-P ?|--pool[= ])solo\b"):
+            text = (
+                "with the pool solo the worker is silent during a task, so it looks the same as a frozen one"
+            )
+            remedy = "use --pool threads --concurrency 1, unless your tasks need the main thread"
+            yield Problem("queue.solo-pool", text, remedy)
 
     def _has(self, flags: str, *variables: str) -> bool:
         return bool(re.search(flags, self.flags)) or any(map(self.launch.variables.get, variables))
@@ -149,6 +180,11 @@ class _Worker(msgspec.Struct, frozen=True):
         counted = ",".join(self.queue.names())
         text = f"the worker consumes from {served}, but the `queue` setting counts the tasks in {counted}"
         return Problem("queue.other-names", text, f'set name = "{served}" in `queue`')
+
+
+def _hides_host_name(name: str) -> bool:
+    """A name without `@` is taken for the host's part. A variable may well be the machine's name."""
+    return "$" not in name and name.rpartition("@")[2] not in {"", "%h", "%n", "%n.%d"}
 
 
 def _advise(program: str, advice: dict[str, str]) -> Iterator[Problem]:

@@ -1,0 +1,75 @@
+"""Finds out for `config check` whether a factory could hear the heartbeats of Celery's workers."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from functools import partial
+
+from redis.exceptions import NoPermissionError, RedisError, ResponseError
+
+from vacnet.agent.queues.asking import TIMEOUT_SECONDS
+from vacnet.brokers.connections import Link
+from vacnet.brokers.redis_connection import RedisConnection, is_busy
+from vacnet.brokers.workers.celery import is_not_json, subscribe
+from vacnet.brokers.workers.subscription import Subscription
+from vacnet.config.queue import Queue, Server
+from vacnet.drivers.base import HangSafeReader
+from vacnet.problems import Problem, ProblemError
+
+LISTEN_SECONDS = 2.5
+"""Workers send a heartbeat every two seconds, unless they are told otherwise."""
+FETCH_SECONDS = 0.05
+
+_FORBIDDEN = Problem(
+    "queue.no-subscribe",
+    "the user in url has no permission to receive the heartbeats of Celery's workers",
+    "grant that user +subscribe &*.celeryev/worker.*",
+)
+_REFUSED = Problem(
+    "queue.no-channels",
+    "the server refuses SUBSCRIBE, which is needed to receive the heartbeats of Celery's workers",
+    "check that url points directly to Redis",
+)
+_NOT_JSON = Problem(
+    "queue.pickled-events",
+    "Celery's workers send their heartbeats in a format that vacnet does not decode, such as pickle",
+    'set event_serializer = "json" in your application',
+)
+
+
+async def why_unheard(queue: Queue, server: Server, ca_file: str) -> Problem | None:
+    """Return what is in the way. Failures that the polls have too are left to them."""
+    subscription = subscribe(queue, server, ca_file)
+    try:
+        with suppress(RedisError, ProblemError, OSError):
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                return await _listen(subscription, queue, server, ca_file)
+    finally:
+        subscription.close()
+    return None
+
+
+async def _listen(subscription: Subscription, queue: Queue, server: Server, ca_file: str) -> Problem | None:
+    try:
+        messages = await subscription.fetch()
+    except NoPermissionError:
+        return _FORBIDDEN
+    except ResponseError as error:
+        return None if is_busy(error) else _REFUSED
+    end = time.monotonic() + LISTEN_SECONDS * await _has_workers(queue, server, ca_file)
+    while not messages and time.monotonic() < end:
+        await asyncio.sleep(FETCH_SECONDS)
+        messages = await subscription.fetch()
+    return _NOT_JSON if any(map(is_not_json, messages)) else None
+
+
+async def _has_workers(queue: Queue, server: Server, ca_file: str) -> bool:
+    """Each worker binds a queue for remote control, and removes that when it exits."""
+    link = await HangSafeReader().run("the queue's certificates", partial(Link, server, ca_file))
+    redis = RedisConnection(link, int(server.database))
+    try:
+        return await redis.run(("EXISTS", f"{queue.prefix}_kombu.binding.celery.pidbox")) == [1]
+    finally:
+        redis.abort()
