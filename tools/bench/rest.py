@@ -95,10 +95,10 @@ def _cpu_and_traffic(directory: Path, settings: str, seconds: float) -> Iterator
 
 def _sent(space: Space) -> list[tuple[float, float]]:
     """Return how many bytes each factory has sent, and when it said so."""
-    return [(_bytes_sent(member), time.monotonic()) for member in space.members]
+    return [(bytes_sent(member), time.monotonic()) for member in space.members]
 
 
-def _bytes_sent(member: Member) -> float:
+def bytes_sent(member: Member) -> float:
     with closing(HTTPConnection("127.0.0.1", member.port)) as connection:
         connection.request("GET", "/metrics")
         lines = connection.getresponse().read().decode().splitlines()

@@ -24,6 +24,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "gossip-real": ("serf",),
     "long-running": ("redis", "workers", "bwrap"),
     "many-queues": ("redis",),
+    "worker-reports": ("redis", "workers"),
     "competing": ("redis", "workers", "bwrap"),
     "workers": ("redis", "slurm", "htcondor", "workers"),
     "ci-runners": ("gitea", "bwrap"),
