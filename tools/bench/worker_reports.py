@@ -181,6 +181,8 @@ def _measure_kind(site: Site, kind: str, make: type[_Celery | _Rq], seconds: flo
             yield Figure(f"{case}: CPU", cpu, "% of a core", CPU_PERCENT_MAX, "the busiest factory")
             yield Figure(f"{case}: gossip", gossip, "B/s", floor and GOSSIP_RATIO_MAX, "all factories", floor)
             floor = gossip
+    unseen = sum(one.jobs_done is None for one in site.machines())
+    yield Figure(f"{kind}: machines without a report", unseen, "", 0)
 
 
 _Used = tuple[float, list[float], float]

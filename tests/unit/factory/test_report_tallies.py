@@ -1,0 +1,59 @@
+"""Which machine a report comes from, and how the programs in one machine add up."""
+
+import time
+
+from tests.unit.machines.samples import spec
+from vacnet.agent.workers.news import WorkerReport
+from vacnet.brokers.workers.programs import Program
+from vacnet.factory.host import boot_seconds
+from vacnet.factory.reports.own_machines import OwnMachines
+from vacnet.factory.reports.tally import Tally
+from vacnet.machines.lifecycle import State
+from vacnet.machines.machine import Machine
+
+
+def machine(uuid, name, age=100.0):
+    made = spec(uuid=uuid, name=name, factory="wn01.example.org")
+    return Machine(spec=made, state=State.RUNNING, created_at=boot_seconds() - age)
+
+
+def test_a_name_without_its_domain_counts_only_if_no_other_host_can_have_it():
+    own = OwnMachines()
+    own.use([machine("a", "wn01-00.example.org"), machine("b", "w1.wn01.example.org")])
+    hosts = ("WN01-00.example.org", "wn01-00", "wn01-00.example.com", "w1.wn01.example.org", "w1", "")
+    assert [own.find(host, 1, time.time()) for host in hosts] == ["a", "a", None, "b", None, None]
+
+
+def test_a_name_belongs_to_the_machine_that_had_it_at_the_time():
+    own = OwnMachines()
+    own.use([machine("old", "wn01-00", age=1000), machine("new", "wn01-00", age=100)])
+    assert [own.find("wn01-00", 1, time.time() - age) for age in (0, 500, 2000)] == ["new", "old", None]
+
+
+def report_after(*readings):
+    tally = Tally("m")
+    for programs in readings:
+        tally.update(programs)
+    return tally.report(may_be_silent=True)
+
+
+def test_a_program_that_two_addresses_show_counts_once_with_its_latest_report():
+    both = [Program("m", "a", 0, 7), Program("m", "a", 1, 5, is_silent=True)]
+    assert report_after(both, both[::-1]) == WorkerReport(uuid="m", running=0, done=7)
+
+
+def test_a_silent_program_beside_a_living_one_keeps_only_its_finished_jobs():
+    programs = [Program("m", "a", 1, 5, is_silent=True), Program("m", "b", 0, 2)]
+    assert report_after(programs) == WorkerReport(uuid="m", running=0, done=7)
+
+
+def test_a_program_that_the_broker_has_forgotten_is_silent_and_then_counted_once():
+    before, after = [Program("m", "a", 1, 5, 1)], [Program("m", "a", 0, 6, 1)]
+    assert report_after(before, []) == WorkerReport(uuid="m", running=1, done=5, failed=1, is_silent=True)
+    assert report_after(before, [], after) == WorkerReport(uuid="m", running=0, done=6, failed=1)
+
+
+def test_the_job_of_a_machine_that_was_killed_has_failed():
+    tally = Tally("m")
+    tally.update([Program("m", "a", 1, 5, 1)])
+    assert tally.last_report() == WorkerReport(uuid="m", running=0, done=6, failed=2)
