@@ -86,6 +86,14 @@ async def test_targets_that_do_not_fit_are_named_if_their_jobs_fail_or_wait():
 
 
 @pytest.mark.medium
+async def test_the_first_screen_has_no_column_that_no_target_fills():
+    only_done = replace(BY_NAME["exports"], jobs=JobRates(done_per_minute=4))
+    async with opened(many_hosts((only_done,)), overview=True) as shown:
+        assert [title in shown.text for title in ("done/min", "failed/h", "oldest")] == [True, False, False]
+        assert "7 for 50m00s" in shown.text
+
+
+@pytest.mark.medium
 async def test_recorded_panes():
     async with opened(FakeSource(state=SPACE, machines={WORKERS.factory: WORKERS})) as shown:
         wording.check_named("targets-pane-jobs", shown.text)

@@ -359,9 +359,20 @@ async def test_efficiency_and_memory_are_measured_and_kept(harness):
         await harness.ended()
     assert view.cpu_efficiency == pytest.approx(100 / 110)
     assert view.cpu_efficiency_recent == pytest.approx(0.9)
+    assert view.memory_used_bytes == 1 << 20
     row = await harness.record.machine(machine_id)
     assert row is not None
     assert (row.cpu_seconds, row.memory_peak_bytes) == (100.0, 1 << 20)
+
+
+async def test_the_size_of_a_virtual_machines_process_is_not_shown_as_its_memory_in_use(harness):
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager)
+        machine = manager._workers.by_id(machine_id).machine
+        machine.spec = replace(machine.spec, target=replace(PROCESS, machine_model=Model.VM))
+        harness.engine.objects[machine_id].usage = Usage(1.0, 1 << 20)
+        await eventually(lambda: manager.live()[0].cpu_seconds > 0.0)
+        assert manager.live()[0].memory_used_bytes is None
 
 
 async def test_a_machine_that_ended_while_no_factory_ran_has_what_was_kept_or_is_told_as_unmeasured(harness):

@@ -21,7 +21,7 @@ NAME_WIDTH_MIN, BAR_WIDTH_MAX, STRIP_WIDTH_MIN = 6, 40, 6
 BAR_TITLES = ("processors (due: by its share)", "(due: by share)")
 STRIP_TITLES = (targets.SIGNS, "outcomes", "ends")
 COUNT = Column(key="count", title=targets.WAITING.short, right=True)
-"""The waiting jobs without a time, which leaves room for the other figures of jobs."""
+"""The waiting jobs without a time, beside the age of the oldest."""
 
 
 def target_lines(
@@ -81,17 +81,17 @@ def _job_columns(shown: Sequence[TargetState]) -> list[tuple[Column, int]]:
     """Return the columns about jobs that any target has, with their widths."""
     counted = [one for one in shown if one.waiting is not None]
     cells = [jobs.job_cells(one) for one in shown if one.jobs]
-    if not cells:
-        widths = [len(targets.waiting(one).text) for one in counted]
-        return [(targets.WAITING, max(WAITING_WIDTH, *widths))] if counted else []
 
     def known(column: Column) -> list[tuple[Column, int]]:
-        widest = max(len(row[column.key].text) for row in cells)
+        widest = max((len(row[column.key].text) for row in cells), default=0)
         return [(column, max(widest, len(column.title)))] if widest else []
 
-    count = max([len(COUNT.title), *(len(str(one.waiting)) for one in counted)])
-    oldest = known(jobs.OLDEST) or [(jobs.OLDEST, len(jobs.OLDEST.title))]  # stays while the queues are empty
-    return [*known(jobs.DONE), *known(jobs.FAILED), (COUNT, count), *oldest]
+    columns = [*known(jobs.DONE), *known(jobs.FAILED)]
+    if oldest := known(jobs.OLDEST):
+        count = max([len(COUNT.title), *(len(str(one.waiting)) for one in counted)])
+        return [*columns, (COUNT, count), *oldest]
+    widths = [len(targets.waiting(one).text) for one in counted]
+    return [*columns, (targets.WAITING, max(WAITING_WIDTH, *widths))] if counted else columns
 
 
 def _fitting(titles: Sequence[str], width: int) -> str:
