@@ -45,15 +45,15 @@ def queues_that_stand_still(agent: Agent, now: float) -> Iterator[TargetProblem]
             yield TargetProblem(
                 "queue.workers-exit",
                 f"{name}'s workers exit without an error, but do not take the waiting jobs",
-                "read a worker's output with `vacnet logs`; its command must stay in the foreground",
+                f"read the workers' output with `vacnet logs {name}`; they must stay in the foreground",
                 target=name,
             )
         elif is_stuck and target.status.machines_running:
             yield TargetProblem(
                 "queue.stands-still",
                 f"{name}'s workers run, but do not take the waiting jobs",
-                "read a worker's output with `vacnet logs`, and check that it uses the same broker and queue "
-                "names; if it is just slow to start, raise fizzle_seconds",
+                f"read the workers' output with `vacnet logs {name} --space`, and check that they use the "
+                "same broker and queue names; if they are just slow to start, raise fizzle_seconds",
                 target=name,
             )
 

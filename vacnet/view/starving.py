@@ -140,7 +140,7 @@ def _cause(target: ScheduledTarget, shortages: Shortages) -> tuple[str, str]:
     if vetoes := scheduler.host.vetoes:
         return f"{factory} starts no machines (rule {vetoes[0]})", advice_for(vetoes[0]).remedy
     if rule in FAILING or target.status.needs_probe:
-        return "its workers keep failing", "read a worker's output with `vacnet logs`"
+        return "its workers keep failing", f"read their output with `vacnet logs {target.name} --space`"
     if shortage := shortages.of(target):
         return _lack_of_room(target, shortage, factory)
     if rule in NEVER_FITS:

@@ -135,5 +135,5 @@ def _is_suspect(machine: OwnMachine) -> bool:
 
 def _replaced(target: ScheduledTarget) -> TargetProblem:
     text = f"a worker of {target.name} was asked to exit, because it took no jobs or was unhealthy"
-    remedy = f"find the cause in `vacnet logs --target {target.name}`"
+    remedy = f"find the cause in `vacnet logs {target.name}`"
     return TargetProblem("workers.replaced", text, remedy, target=target.name)
