@@ -15,6 +15,7 @@ import pytest
 from tests.support.canned_factory import answering
 from tests.unit.cli import states
 from tools.pages.json_output import COMMANDS, SOURCES, answers, json_page, parts_of
+from vacnet.api.output import Output
 from vacnet.cli import run
 from vacnet.cli.app import build
 from vacnet.cli.completion import arguments, pages
@@ -46,6 +47,7 @@ ASKED = {
     "events": "",
     "logs": "",
     "logs MACHINE": "vac01-00.example.org",
+    "logs --target TARGET": "--target shop",
     "health": "",
     "doctor": "--config HOME",
     "support": "HOME/archive.tar.gz --config HOME",
@@ -142,7 +144,8 @@ def test_a_command_prints_what_the_page_says_and_nothing_else(
 
 def _answers() -> dict[str, object]:
     decision = {"schema": 1, "factory": "vac01", "time": 1.0, "made": None, "decision": None}
-    return {**states.answers("healthy"), "/v1/decisions": decision}
+    output = msgspec.json.encode(Output(factory="vac01", machine="vac01-00", id="1", lines=b"hello\n"))
+    return {**states.answers("healthy"), "/v1/decisions": decision, "/v1/targets/shop/output": output + b"\n"}
 
 
 @pytest.fixture
