@@ -106,6 +106,12 @@ class Link:
         if self._streams:
             self._streams[0].bytes_left = BYTES_MAX
 
+    async def read(self) -> bytes:
+        """Wait for what the server sends, in place of the client library."""
+        if self._streams and (data := await self._streams[0].read(BYTES_MAX)):
+            return data
+        raise ConnectionResetError
+
     def set_reading(self, *, is_on: bool) -> None:
         """While it is off, what the server sends waits in the socket."""
         if self._streams:

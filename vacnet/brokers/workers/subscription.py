@@ -1,10 +1,13 @@
-"""Listens to channels of Redis.
+"""Listens to channels of Redis whose messages are one line each, as JSON is.
 
-Messages wait in the socket until they are fetched. Waking up for each one would cost more than decoding it.
+Messages wait in the socket until they are fetched, and are then picked out all at once. Waking up for each
+one, or passing it through redis-py's parser, would cost several times as much as decoding it.
 """
 
 from __future__ import annotations
 
+import re
+import secrets
 import time
 from collections.abc import Sequence
 from functools import partial
@@ -14,6 +17,37 @@ from vacnet.brokers.redis_connection import RedisConnection
 from vacnet.config.queue import Server
 from vacnet.drivers.base import HangSafeReader
 
+_MESSAGE = re.compile(rb"\r\nmessage\r\n\$\d+\r\n[^\r]*\r\n\$\d+\r\n([^\r]*)")
+"""The same in both versions of the protocol: the word, the channel and the message, each after its length."""
+
+
+class _Subscribed:
+    """One connection."""
+
+    def __init__(self, link: Link) -> None:
+        self.redis = RedisConnection(link, database=0)  # all databases have the same channels
+        self.made_at = time.monotonic()
+        self._mark = secrets.token_hex(16).encode()
+        self._unread = bytearray()
+
+    async def subscribe(self, channels: Sequence[str]) -> None:
+        await self.redis.connect()  # type: ignore[no-untyped-call] # redis-py has no types for it
+        await self.redis.send(("SUBSCRIBE", *channels))
+        await self.redis.read_response(push_request=True)  # raises a refusal
+
+    async def drain(self) -> list[bytes]:
+        """Return the messages before the answer to a `PING`, which also shows that the connection works."""
+        link, unread, searched = self.redis.link, self._unread, 0
+        link.renew_limit()
+        link.set_reading(is_on=True)
+        await self.redis.send(("PING", self._mark))
+        while (end := unread.find(self._mark, searched)) < 0:
+            searched = max(0, len(unread) - len(self._mark))
+            unread += await link.read()
+        link.set_reading(is_on=False)
+        self._unread = unread[end + len(self._mark) :]
+        return _MESSAGE.findall(unread, 0, end)
+
 
 class Subscription:
     """The caller limits the time, and calls `close` after any error."""
@@ -22,45 +56,24 @@ class Subscription:
         self._make_link = partial(Link, server, ca_file)
         self._files = HangSafeReader()
         self._channels = channels
-        self._redis: RedisConnection | None = None
-        self._connected_at = 0.0
+        self._current: _Subscribed | None = None
 
     async def fetch(self) -> list[bytes]:
-        """Return what was published since the last call. The end of that may be repeated in the next."""
-        old = self._redis
-        if old and time.monotonic() < self._connected_at + RECONNECT_SECONDS:
-            return await _drain(old)
+        """Return what was published since the last call. Some messages may come twice."""
+        old = self._current
+        if old and time.monotonic() < old.made_at + RECONNECT_SECONDS:
+            return await old.drain()
         try:
-            first = await self._subscribe()  # before the old connection ends, so that nothing is missed
-            return await _drain(old) if old else first
+            new = self._current = _Subscribed(
+                await self._files.run("the queue's certificates", self._make_link)
+            )
+            await new.subscribe(self._channels)  # before the old connection ends, so that nothing is missed
+            return (await old.drain() if old else []) + await new.drain()
         finally:
             if old:
-                old.abort()
-
-    async def _subscribe(self) -> list[bytes]:
-        link = await self._files.run("the queue's certificates", self._make_link)
-        redis = self._redis = RedisConnection(link, database=0)  # all databases have the same channels
-        self._connected_at = time.monotonic()
-        await redis.connect()  # type: ignore[no-untyped-call] # redis-py has no types for it
-        await redis.send(("SUBSCRIBE", *self._channels))
-        return await _drain(redis)
+                old.redis.abort()
 
     def close(self) -> None:
-        if self._redis:
-            self._redis.abort()
-        self._redis = None
-
-
-async def _drain(redis: RedisConnection) -> list[bytes]:
-    """Return the messages before the answer to a `PING`, which also shows that the connection works."""
-    redis.link.renew_limit()
-    redis.link.set_reading(is_on=True)
-    await redis.send(("PING",))
-    messages = []
-    while True:
-        match await redis.read_response(push_request=True):
-            case [b"message", _channel, bytes(message)]:
-                messages.append(message)
-            case b"PONG" | [b"pong", _]:
-                redis.link.set_reading(is_on=False)
-                return messages
+        if self._current:
+            self._current.redis.abort()
+        self._current = None
