@@ -5,6 +5,7 @@ from collections import Counter
 
 import pytest
 
+from tests.integration.queues import celery_image
 from tests.integration.queues.applications import KINDS, Application
 from tests.integration.queues.brokers import Redis
 from tests.integration.queues.shop import FACTORIES, Shop
@@ -77,3 +78,14 @@ def test_states_and_counts_agree_beside_a_foreign_worker_and_after_the_poller_is
 def shows_rate(factory, app):
     jobs = target(factory).jobs
     return jobs and not jobs.is_partial and 0 < ended_in_last_minute(app) == jobs.done_per_minute
+
+
+@pytest.mark.engine("workers")
+@pytest.mark.engine("docker")
+def test_the_states_of_workers_in_containers_are_shown(site):
+    engine = f'[runtimes.docker]\nsocket = "{celery_image.start_engine(site)}"'
+    app = Application(site, "celery", Redis(site, host=celery_image.HOST_ADDRESS).url)
+    shop = Shop(site, app, "min_machines_running = 2", celery_image.IMAGE)
+    shop.start(1, engine)
+    app.submit(HOUR)
+    all_show(shop, "one of two workers is busy", lambda one: states(one) == {"busy": 1, "idle": 1})
