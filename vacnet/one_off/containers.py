@@ -13,7 +13,7 @@ import os
 import re
 import signal
 import socket
-import threading
+import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from pathlib import Path
@@ -42,6 +42,10 @@ if TYPE_CHECKING:
 LABEL = LABEL_PREFIX + "exec"
 ADDRESS_FILE = "engine-address"
 """In the machine's directory from just before its container is created."""
+CREATING_FILE = "creating"
+"""There until the engine has answered. It goes on creating a container whose client was killed."""
+CREATION_SECONDS = 10.0
+"""How long to wait for such a container. It usually takes 0.3 s, but the request may never have been sent."""
 POLL_SECONDS, POLL_SECONDS_MAX = 0.01, 1.0
 _NO_INIT = ("docker-init|container-init|catatonit",)
 _PROGRAM_ERRORS = {
@@ -70,7 +74,6 @@ class AttachedContainer(ContainerStarter):
         self._has_terminal, self._has_init = request.has_terminal, True
         has_entrypoint = target.runs_as_is or target.container_command != USER_DATA_INSIDE
         self._uses_entrypoint = request.uses_entrypoint and has_entrypoint
-        self._creating = threading.Lock()
         self._output_ended = asyncio.Event()
         self._program, self._beginning = (request.command or SHELL)[0], b""
 
@@ -87,9 +90,12 @@ class AttachedContainer(ContainerStarter):
         return [self._output(asyncio.get_running_loop())]
 
     def _send_plan(self, plan: ContainerPlan, api: Api) -> Json:
-        with self._creating:
+        (self._directory / CREATING_FILE).touch()
+        try:
             write_atomically(self._directory / ADDRESS_FILE, os.fsencode(self._client.address), 0o600)
             return api.create(self._attached(plan.body(), plan.spec), self._name)
+        finally:
+            (self._directory / CREATING_FILE).unlink()
 
     def _send_start(self, container: str, api: Api) -> None:
         self._connection = api.open_streams(container)  # first, or output would be lost
@@ -147,8 +153,6 @@ class AttachedContainer(ContainerStarter):
         return MachineStatus(machine_id=machine, running=False, lost="its container was removed")
 
     async def close(self) -> None:
-        """Wait for a creation that is under way, so that the container is there to be removed."""
-        await asyncio.to_thread(self._creating.acquire, timeout=self._client.timeouts.make_seconds)
         await self._pulls.close()
         self._client.close()
 
@@ -169,6 +173,7 @@ async def remove_container(directory: Path) -> None:
         return
     with closing(DockerClient(os.fsdecode(file.read_bytes()))) as client:
         name = _container_name(directory)
+        await _await_creation(client, name, directory / CREATING_FILE)
         with suppress(RefusalError):  # Podman's removal would first wait out the grace period
             await client.ask(lambda api: api.kill(name))
         try:
@@ -177,3 +182,11 @@ async def remove_container(directory: Path) -> None:
             if refusal.code != NO_SUCH:
                 text = f"the engine cannot remove container {name}: {refusal.message}"
                 raise UnavailableError("exec.container-stays", text) from refusal
+
+
+async def _await_creation(client: DockerClient, name: str, creating: Path) -> None:
+    with suppress(FileNotFoundError, RefusalError):
+        while abs(time.time() - creating.stat().st_mtime) < CREATION_SECONDS:  # noqa: ASYNC240 (a local file)
+            if await client.ask(lambda api: api.inspect(name)):
+                return
+            await asyncio.sleep(POLL_SECONDS_MAX / 10)

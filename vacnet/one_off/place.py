@@ -39,10 +39,10 @@ def new_place(state: Path) -> Iterator[Path]:
     for path in (state, folder):
         path.mkdir(_TRAVERSABLE, parents=True, exist_ok=True)
     directory = folder / f"exec-{secrets.token_hex(4)}"
+    _fork_cleaner(state, directory)
     with _locked(folder):  # or the new file could be taken for an abandoned one before it is locked
         abandoned = [file.with_suffix("") for file in folder.glob(f"*{LOCK}") if _take(file, 0)]
         _take(directory.with_suffix(LOCK), os.O_CREAT | os.O_EXCL)
-    _fork_cleaner(state, directory)
     try:
         for other in abandoned:
             _clean_up(state, other)
@@ -52,8 +52,8 @@ def new_place(state: Path) -> Iterator[Path]:
 
 
 @contextmanager
-def _locked(folder: Path) -> Iterator[None]:
-    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+def _locked(path: Path) -> Iterator[None]:
+    handle = os.open(path, os.O_RDONLY)
     try:
         fcntl.flock(handle, fcntl.LOCK_EX)
         yield
@@ -62,7 +62,7 @@ def _locked(folder: Path) -> Iterator[None]:
 
 
 def _take(file: Path, flags: int) -> bool:
-    """Lock a file until this process and its forks have ended. Return False if somebody else has it."""
+    """Lock a file until this process has ended. Return False if somebody else has it."""
     try:
         handle = os.open(file, os.O_RDWR | flags, 0o600)
     except FileNotFoundError:  # its owner has just finished
@@ -85,7 +85,8 @@ def _fork_cleaner(state: Path, directory: Path) -> None:
         for handle in (STDIN, STDOUT, STDERR):
             os.dup2(os.open(os.devnull, os.O_RDWR), handle)
         os.read(ended, 1)
-        _clean_up(state, directory)
+        with _locked(directory.with_suffix(LOCK)):  # fails if the command has cleaned up
+            _clean_up(state, directory)
     finally:
         os._exit(0)
 

@@ -35,6 +35,7 @@ from vacnet.machines.environment import SYSTEM_PATH
 from vacnet.machines.spec import Spec
 from vacnet.one_off.machine import OWNER, Output, Request
 from vacnet.one_off.terminal import STDERR, STDIN, STDOUT, read_pieces, window_size, write_all
+from vacnet.tasks import uninterrupted
 
 
 class OneProcess(ProcessDriver):
@@ -72,6 +73,7 @@ class AttachedProcess(OneProcess):
         self._fork_server = ForkServer(set(self._inside))
 
     async def launch(self, spec: Spec) -> Sequence[Output]:
+        await uninterrupted(self._capabilities_for(spec.target))  # or its trial programs would stay behind
         await self.start(spec)
         self._fork_server.close()  # the output ends only when nobody holds its other end
         for handle in set(self._inside):

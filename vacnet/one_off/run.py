@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
@@ -53,6 +54,9 @@ def run(settings: Settings, request: Request) -> int:
     state = Path(settings.state_directory)
     fetcher = Fetcher(settings.fetch, state, __version__)
     target = find_target(settings, request.target, fetcher)
+    # Python discards a KeyboardInterrupt that arrives during a fork, and the command would run after all.
+    if signal.getsignal(signal.SIGINT) != signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
     with new_place(state) as place:
         try:
             return asyncio.run(_run(settings, request, target, place, fetcher))
@@ -112,8 +116,8 @@ async def _launch(machine: AttachedMachine, spec: Spec) -> Sequence[Output]:
 
 def _exit_code(ended: MachineStatus, spec: Spec) -> int:
     if ended.out_of_memory:
-        text = f"the command ran out of memory, of which a worker of {spec.target.name} gets "
-        say(Problem("exec.out-of-memory", text + size(spec.memory_bytes), "raise memory_per_processor"))
+        text = f"the command needs more than the {size(spec.memory_bytes)} of memory that a worker gets"
+        say(Problem("exec.out-of-memory", text, "raise the target's memory_per_processor"))
     elif ended.over_disk:
         text = f"the command exceeded the disk space that a worker of {spec.target.name} gets"
         say(Problem("exec.over-disk", text, "raise disk_gb_per_processor, or write to one of the mounts"))

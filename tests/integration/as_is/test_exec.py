@@ -13,7 +13,7 @@ import pytest
 
 from tests.engines import podman
 from tests.integration.as_is.engines import APPTAINER, BWRAP, DOCKER, PLAIN, PODMAN, only_on
-from tests.integration.as_is.exec_host import SECONDS, Host
+from tests.integration.as_is.exec_host import PIPES, SECONDS, Host
 from tests.integration.as_is.test_commands import image_with_dockerfile
 from tests.integration.docker.tiny_registry import NAME, Registry
 from tests.integration.pages.blocks import ROOT, blocks_of
@@ -182,6 +182,19 @@ def test_nothing_is_left_after_sigkill(host):
     with host.running(f"setsid sleep {seconds} & echo ready; wait") as command:
         (machine,) = host.machines()
         command.kill()
+    host.until_clean(machine, seconds)
+
+
+@only_on(BWRAP, DOCKER)
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+@pytest.mark.parametrize("step", ["*.lock", "*/spec.json", "*/engine*"])
+def test_nothing_is_left_after_a_signal_during_the_start(host, step, number):
+    seconds = token()
+    with subprocess.Popen(host.words("sleep", seconds), **PIPES) as command:
+        until(lambda: list(host.factory.state.glob(f"exec/{step}")), SECONDS, step, poll_seconds=0.001)
+        (machine,) = host.machines()
+        command.send_signal(number)
+        assert command.communicate(timeout=SECONDS) == (b"", b"")
     host.until_clean(machine, seconds)
 
 
