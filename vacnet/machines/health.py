@@ -142,11 +142,13 @@ class HealthChecks:
 
     def _log(self, machine: Machine) -> None:
         health = machine.health
-        log = partial(self._context.log_event, check="image" if health.by_image else "worker_health_command")
+        check = "image" if health.by_image else "worker_health_command"
         if health.verdict is WorkerHealth.HEALTHY:
-            log("machine.healthy", machine)
+            self._context.log_event("machine.healthy", machine, check=check)
         elif health.verdict is WorkerHealth.UNHEALTHY:
-            log("machine.unhealthy", machine, warning=not health.by_image, output=health.failure)
+            self._context.log_event(
+                "machine.unhealthy", machine, warning=not health.by_image, check=check, output=health.failure
+            )
 
     # --- the image's HEALTHCHECK --------------------------------------------------------------
 
