@@ -37,6 +37,7 @@ class Topic(enum.StrEnum):
     CVMFS = "cvmfs"
     ACCOUNTING = "accounting"
     JOURNAL = "journal"
+    LOG_DRIVER = "log-driver"
     VACQUERY = "vacquery"
     DOWNTIME = "downtime"
     CREDENTIALS = "credentials"
@@ -425,6 +426,11 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         Status.WARNING, "accounting files lack a benchmark score, or cannot be written (vacnet will retry)"
     ),
     Topic.JOURNAL: ConditionKind(Status.WARNING, "the workers' output cannot be sent to the journal"),
+    Topic.LOG_DRIVER: ConditionKind(
+        Status.WARNING,
+        "Docker's log driver fails or its server hangs, so workers start without it; the warning ends "
+        f"{duration_in_words(FAULT_SHOWN_SECONDS)} after the last failure, once those workers have ended",
+    ),
     Topic.VACQUERY: ConditionKind(
         Status.WARNING, "queries from Vac 3 commands and monitoring tools cannot be answered"
     ),

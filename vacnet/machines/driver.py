@@ -228,6 +228,14 @@ class RunsChecks(Protocol):
         """
 
 
+@runtime_checkable
+class SendsLogs(Protocol):
+    """A driver whose engine can send the output of machines to a log server."""
+
+    def log_problem(self) -> Problem | None:
+        """Return why output does not reach the server, or None if nothing is known to be wrong."""
+
+
 class NoDriver:
     """Stands in for the engine of machines whose model no configured engine supports.
 

@@ -21,7 +21,7 @@ from vacnet.decide.placement import Allocation
 from vacnet.gossip.activity import ENDS_KEPT
 from vacnet.gossip.rows import initial_window
 from vacnet.machines import directory
-from vacnet.machines.driver import Driver, NoDriver
+from vacnet.machines.driver import Driver, NoDriver, SendsLogs
 from vacnet.machines.expiry import Expiry
 from vacnet.machines.health import HealthChecks
 from vacnet.machines.kills import Kills
@@ -130,6 +130,7 @@ class MachineManager:
         self._expiry = Expiry(self._context)
         self._is_disk_low = is_disk_low
         self._reconcilers = [self._reconciler(driver) for driver in drivers]
+        self._log_senders = [driver for driver in drivers if isinstance(driver, SendsLogs)]
         self._no_engine = self._reconciler(NoDriver())
 
     async def adopt(self) -> tuple[RestoredMachine, ...]:
@@ -276,6 +277,9 @@ class MachineManager:
 
     def with_drivers(self) -> list[tuple[Machine, Driver]]:
         return [(worker.machine, worker.steps.driver) for worker in self._workers]
+
+    def log_problems(self) -> list[Problem]:
+        return [problem for driver in self._log_senders if (problem := driver.log_problem())]
 
     def start_unconfirmed(self, uuid: str) -> bool:
         """Whether it is unknown if a machine was started; see `Machine.start_unconfirmed`."""

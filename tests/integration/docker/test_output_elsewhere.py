@@ -1,5 +1,6 @@
 """Workers' output reaches a real journal and Docker's log drivers, and neither holds up a worker."""
 
+import asyncio
 import signal
 import socket
 import subprocess
@@ -183,15 +184,32 @@ async def test_a_log_server_that_does_not_read_blocks_no_worker_and_is_then_avoi
     (first.directory / "joboutputs/go").touch()
     await site.ended(driver, first.id)
     assert (first.directory / "joboutputs/done").exists()
+    await asyncio.to_thread(until, driver.log_problem, PATIENCE_SECONDS, "it is reported before any start")
+    wording.check(driver.log_problem())
     assert (await site.run(site.spec(f"{flood}; exit 6"), driver)).exit_code == 6
 
 
-async def test_workers_start_while_the_log_server_is_down(syslog_site):
+async def test_workers_start_while_the_log_server_is_down(syslog_site, monkeypatch):
+    monkeypatch.setattr("vacnet.drivers.docker.log_driver.FAULT_SHOWN_SECONDS", 0.0)
     site, _ = syslog_site
     spec, driver = site.spec("echo hello"), site.driver()
     assert (await site.run(spec, driver)).exit_code == 0
+    assert driver.log_problem()
     await driver.remove(spec.id)
     assert site.console(spec) == "hello\n"
+    assert driver.log_problem() is None
+
+
+@WITH_JOURNAL
+def test_health_warns_while_the_log_server_is_down(stack, root):
+    options = ("--log-driver=syslog", "--log-opt=syslog-address=tcp://127.0.0.1:5514")
+    client = Host(stack, root, "docker", *options).factory.client()
+
+    def warnings():
+        return [one for one in client.health().conditions if one.name == "log-driver"]
+
+    until(warnings, PATIENCE_SECONDS, "the factory warns")
+    assert "127.0.0.1:5514" in warnings()[0].words
 
 
 async def test_the_hosts_log_driver_can_be_turned_off(syslog_site):

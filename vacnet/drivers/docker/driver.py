@@ -35,6 +35,7 @@ from vacnet.drivers.docker.client import (
 )
 from vacnet.drivers.docker.create import ONE_SIGNAL_LABEL, TMP_BINDS
 from vacnet.drivers.docker.leaving import ContainerLeaving, read_signalled, write_signalled
+from vacnet.drivers.docker.log_driver import FILES
 from vacnet.drivers.docker.logs import ConsoleLogs, CopyError
 from vacnet.drivers.docker.monitor import Monitor, Observations, cgroups_of, is_layer_hidden
 from vacnet.drivers.docker.pull import ImagePulls
@@ -147,15 +148,25 @@ class DockerDriver(EngineDriver[Container]):
     # --- containers ---------------------------------------------------------------------------
 
     async def _snapshot(self) -> Mapping[str, Container]:
-        return await self._client.ask(self._list_corrected)
+        found, log_driver = await self._client.ask(self._list_corrected), self._starter.log_driver
+        log_driver.has_stuck_containers = any(map(self._may_wait_for_log_server, found.values()))
+        if log_driver.has_stuck_containers:
+            self._run("check the log driver", partial(log_driver.note_stuck, self.pulls.settings))
+        return found
+
+    def _may_wait_for_log_server(self, container: Container) -> bool:
+        is_missed = container.missed and container.shown_running
+        return container.log_driver != FILES and (is_missed or container.id in self._containers.unresponsive)
+
+    def log_problem(self) -> Problem | None:
+        """See `SendsLogs`."""
+        return self._starter.log_driver.problem()
 
     def _list_corrected(self, api: Api) -> Mapping[str, Container]:
         found = self._containers.refresh(api)
         return {machine_id: self._monitor.correct(found[machine_id]) for machine_id in found}
 
     async def _create(self, spec: Spec) -> str:
-        is_missed = any(container.missed and container.shown_running for container in self._objects.values())
-        self._starter.log_driver.has_stuck_containers = is_missed or bool(self._containers.unresponsive)
         return await self._starter.start(spec)
 
     async def ask_to_leave(self, machine_id: str) -> None:
@@ -261,6 +272,7 @@ class DockerDriver(EngineDriver[Container]):
     async def _clean_up(self, machine_id: str) -> None:
         self._monitor.drop(machine_id)
         self._logs.drop(machine_id)
+        self._starter.log_driver.drop(machine_id)
 
     # --- status -------------------------------------------------------------------------------
 

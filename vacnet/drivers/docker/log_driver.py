@@ -14,10 +14,14 @@ from typing import TYPE_CHECKING
 
 import structlog
 
+from vacnet.api.conditions import FAULT_SHOWN_SECONDS
 from vacnet.config.sections import DockerSettings
+from vacnet.config.text import clean
 from vacnet.drivers.base import RefusalError
 from vacnet.drivers.docker.client import DockerClient
 from vacnet.machines.spec import LABEL_PREFIX, Spec
+from vacnet.problems import Problem
+from vacnet.throttle import Throttle
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -30,6 +34,14 @@ CACHED = frozenset({"awslogs", "fluentd", "gcplogs", "gelf", "logentries", "splu
 LABELS = ",".join(LABEL_PREFIX + name for name in ("target", "machine", "name"))
 RETRY_SECONDS = 60.0
 """How long the host's driver is not used after a container could not start with it."""
+STUCK = (
+    "the engine cannot finish a container, probably because the server has stopped reading; "
+    "such workers count as failed"
+)
+REMEDY = (
+    "repair the log server, and then run `vacnet target restart TARGET` for the workers that lack it; or set "
+    "host_log_driver = false in [runtimes.docker]"
+)
 
 log = structlog.get_logger(__name__)
 
@@ -54,17 +66,52 @@ class HostLogDriver:
         """Ask the engine when the first container is created."""
         self._client = client
         self._name: str | None = None
-        self._failed_at = -math.inf
+        self._retry_at = self._shown_until = -math.inf
+        self._problem: Problem | None = None
+        self._without: set[str] = set()
+        """The ids of the machines that do without the driver because it has failed."""
+        self._throttle = Throttle(FAULT_SHOWN_SECONDS)
         self.factory_sends_to_journal = False
         self.has_stuck_containers = False
         """Docker cannot finish a container until its log server has taken the rest of the output."""
 
     def forget_engine(self) -> None:
-        self._name, self._failed_at = None, -math.inf
+        self._name, self._retry_at = None, -math.inf
 
-    async def choose(self, settings: DockerSettings) -> str:
+    def drop(self, machine_id: str) -> None:
+        self._without.discard(machine_id)
+
+    def problem(self) -> Problem | None:
+        """Return the last failure, if it is recent or a machine still does without the driver."""
+        return self._problem if self._without or time.monotonic() < self._shown_until else None
+
+    async def choose(self, settings: DockerSettings, machine_id: str) -> str:
         """Return the driver for a new container."""
-        if not settings.host_log_driver or time.monotonic() < self._failed_at + RETRY_SECONDS:
+        name = await self._wanted(settings)
+        if name != FILES and (self.has_stuck_containers or time.monotonic() < self._retry_at):
+            self._without.add(machine_id)
+            return FILES
+        return name
+
+    async def note_stuck(self, settings: DockerSettings) -> None:
+        if await self._wanted(settings) != FILES:
+            self._fail(STUCK)
+
+    def note_failed_start(self, machine_id: str, why: str) -> None:
+        self._without.add(machine_id)
+        self._fail(why)
+
+    def _fail(self, why: str) -> None:
+        """Do without the host's driver for a while, so that a log server that is down stops no work."""
+        now = time.monotonic()
+        self._retry_at, self._shown_until = now + RETRY_SECONDS, now + FAULT_SHOWN_SECONDS
+        text = f"workers start without Docker's log driver, so the log server misses their output: {why}"
+        self._problem = Problem("log-driver.failed", clean(text), REMEDY)
+        if self._throttle.is_due("failure", why, now):
+            log.warning("docker.log-driver-failed", driver=self._name, why=why)
+
+    async def _wanted(self, settings: DockerSettings) -> str:
+        if not settings.host_log_driver:
             return FILES
         if (name := self._name) is None:
             try:
@@ -72,17 +119,7 @@ class HostLogDriver:
             except RefusalError:  # a proxy in front of the socket may not allow this question
                 return FILES
         is_twice = name == "journald" and self.factory_sends_to_journal
-        if name in SEND_NOWHERE or is_twice:
-            return FILES
-        if self.has_stuck_containers:
-            self.note_failure("the engine cannot finish a container, perhaps because the log server hangs")
-            return FILES
-        return name
-
-    def note_failure(self, why: str) -> None:
-        """Do without the host's driver for a while, so that a log server that is down stops no work."""
-        self._failed_at = time.monotonic()
-        log.warning("docker.log-driver-failed", driver=self._name, why=why)
+        return FILES if name in SEND_NOWHERE or is_twice else name
 
 
 def _default_driver(api: Api) -> str:

@@ -58,6 +58,7 @@ TRIES = 4
 KILL_ROUNDS = 20
 """How often to look for new processes while killing, because processes may fork in the meantime."""
 _LOG_DRIVER_FAILED = re.compile("logging driver|logging plugin|log opt")
+_HANGS = frozenset({"docker.timeout", "docker.silent"})
 _CONTAINER_ID = re.compile("[0-9a-f]{64}")
 
 log = structlog.get_logger(__name__)
@@ -110,16 +111,17 @@ class ContainerStarter:
             raise
 
     async def _run_with_any_log_driver(self, spec: Spec, launch: Launch) -> str:
-        if (log_driver := await self.log_driver.choose(self._pulls.settings)) != FILES:
+        if (log_driver := await self.log_driver.choose(self._pulls.settings, spec.id)) != FILES:
             try:
                 return await self._run(spec, launch, log_driver)
-            except AwayError as error:  # the engine may be waiting for a log server
-                self.log_driver.note_failure(str(error))
+            except AwayError as error:
+                if error.problem.code in _HANGS:  # the engine may be waiting for a log server
+                    self.log_driver.note_failed_start(spec.id, error.problem.text)
                 raise
             except RefusalError as refusal:
                 if not _LOG_DRIVER_FAILED.search(refusal.message):
                     raise
-                self.log_driver.note_failure(refusal.message)
+                self.log_driver.note_failed_start(spec.id, refusal.message)
             if await self._client.ask(lambda api: api.inspect(spec.name, INSPECT_SECONDS)):
                 failed = await self._find_by_name(spec)
                 await self._client.make(lambda api: api.remove_container(failed.id, v=True))

@@ -93,6 +93,8 @@ class Container(EngineObject):
     stop_timeout_seconds: int = 0
     """How long the engine waits for it at `docker stop`, and when the engine itself is stopped."""
     log_path: str = ""
+    log_driver: str = ""
+    """Empty if it is not known."""
     disk_bytes: int = 0
     """Its disk limit; 0 means none."""
     engine_limits_layer: bool = False
@@ -155,6 +157,7 @@ def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
         stop_timeout_seconds=_int_or_zero(config.get("StopTimeout")),
         log_path=str(data.get("LogPath") or _cached_log(data)),
+        log_driver=str(json_object(host, "LogConfig").get("Type") or ""),
         disk_bytes=_int_or_zero(labels.get(DISK_LABEL)),
         engine_limits_layer=bool(host.get("StorageOpt")) and str(driver.get("Name")) in _SIZING_DRIVERS,
         layer=Path(str(upper)) if upper else None,

@@ -1,4 +1,4 @@
-"""Gives the health checks of machines the present targets, and shows failed checks and kills as warnings."""
+"""Gives the health checks of machines the present targets, and warns of failed checks, kills and logs."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ async def watch_machines(agent: Agent, manager: MachineManager, warnings: Warnin
         targets = {name: target.definition for name, target in agent.scheduler.targets.items()}
         manager.health.follow(targets)
         warnings.replace(Topic.IMAGE_CHECK, manager.health.image_problems())
+        warnings.replace(Topic.LOG_DRIVER, manager.log_problems())
         warnings.replace(Topic.STOP_SIGNAL, manager.kills.signal_problems(targets))
         warnings.replace(Topic.OOM_KILLS, manager.kills.memory_problems(targets))
         await tick(CHECK_SECONDS)
