@@ -36,6 +36,13 @@ async def test_a_payload_of_a_root_factory_is_the_process_user_and_owns_only_its
     assert (pwd.getpwuid(status.st_uid).pw_name, status.st_mode & 0o777) == ("nobody", 0o500)
 
 
+async def test_a_trial_as_the_process_user_gets_neither_our_terminal_nor_our_variables(monkeypatch):
+    monkeypatch.setenv("SECRET", "ours")
+    script = "echo $(cut -d' ' -f6 /proc/$$/stat) ${SECRET:-none} >&2; exit 1"
+    session, secret = (await prepare.try_command(["sh", "-c", script], None)).split()
+    assert (int(session) == os.getsid(0), secret) == (False, "none")
+
+
 async def test_a_payload_is_told_the_name_of_its_user(site):
     spec = site.spec('echo "$USER $LOGNAME"')
     await site.run(spec)

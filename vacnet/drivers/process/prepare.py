@@ -254,6 +254,9 @@ async def try_command(command: list[str], user: User | None) -> str:
         user=user["uid"] if user else None,
         group=user["gid"] if user else None,
         extra_groups=user["groups"] if user else None,
+        # Workers of that user can trace it, and in `vacnet exec` we have an admin's terminal and variables.
+        start_new_session=True,
+        env={"PATH": os.environ.get("PATH", os.defpath)},
     )
     try:
         async with asyncio.timeout(PROBE_SECONDS):
