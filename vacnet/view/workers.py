@@ -57,7 +57,7 @@ def with_jobs(shown: TargetState, target: ScheduledTarget, now: float) -> Target
     """Add what is known about a target's jobs. Finding that nothing is known is cheap."""
     status, rows = target.status, (one.row for one in target.space.totals.reports.values())
     if status.workers_reporting:
-        unreported = status.workers - status.workers_reporting
+        unreported = status.workers - status.workers_reporting + status.machines_silent
         shown = replace(shown, jobs_running=status.jobs_running, workers_unreported=unreported)
     if target.definition.has_count and any(row and row.jobs for row in (target.row, *rows)):
         rates = published_rates(target, now)

@@ -113,6 +113,15 @@ def test_a_factory_and_an_observer_show_the_jobs_of_the_whole_space():
 
 
 @pytest.mark.medium
+def test_the_running_jobs_are_only_a_minimum_while_a_factory_is_down():
+    run = site("work_seconds = 2\njobs = [[0, 99999]]").until(100)
+    assert targets(run)["app"].workers_unreported == 0
+    lost = len(run.nodes[1].workers)
+    run.nodes[1].crash()
+    assert 0 < lost == targets(run.until(200))["app"].workers_unreported
+
+
+@pytest.mark.medium
 def test_a_factory_lists_what_its_workers_do():
     (node,) = deaf_site(1).until(100).nodes
     (uuid,) = node.workers
