@@ -89,7 +89,7 @@ async def test_the_hosts_deadline_is_at_its_time_of_day_also_when_the_clock_is_s
         deadlines.append(deadline_at - time.clock_gettime(time.CLOCK_BOOTTIME))
         _monitor.facts = replace(_monitor.facts, deadline_at=deadline_at)
 
-    monkeypatch.setattr(factory, "time", SimpleNamespace(time=lambda: time.time() + ahead))
+    monkeypatch.setattr("vacnet.factory.restrictions.time", SimpleNamespace(time=lambda: time.time() + ahead))
     monkeypatch.setattr("vacnet.factory.host.CLOCK_SECONDS", 0.01)
     monkeypatch.setattr(HostMonitor, "set_limits", note)
     options = _configure(tmp_path, f"[factory]\nshutdown_time = {int(time.time()) + 3600}\n")
