@@ -93,7 +93,7 @@ def rates_of(status: TargetStatus, reports: Collection[TargetReport], now: float
 def _misses_workers(row: TargetRow) -> bool:
     """Return whether a host has workers that have started up, and whose jobs it does not count."""
     if not (row.workers and row.jobs and row.jobs.done_per_minute is not None):
-        return row.workers is not None and row.proven_running > 0
+        return row.jobs_unproven > 0 and row.proven_running > 0
     young = row.machines_running + row.machines_starting - row.proven_running
     return row.workers.reporting < row.workers.count - young
 

@@ -43,7 +43,8 @@ class Host:
         self.space.settings("shop", "\n".join(["[targets.shop]", *lines, ""]))
 
     def words(self, *words, program=PROGRAM):
-        return [sys.executable, "-c", program, "exec", "--config", str(self.factory.config), "shop", *words]
+        python = "env", "--default-signal", sys.executable  # tests that run in the background ignore SIGINT
+        return [*python, "-c", program, "exec", "--config", str(self.factory.config), "shop", *words]
 
     def run(self, *words, given=b""):
         return subprocess.run(
