@@ -95,7 +95,8 @@ async def test_an_engine_that_hangs_is_reported_and_the_loop_goes_on(own_site, e
 
 
 async def test_what_a_hanging_engine_made_after_we_gave_up_is_removed_when_it_shows(own_site, engine):
-    driver = own_site.driver(timeouts=DockerTimeouts(ask_seconds=1.0, make_seconds=1.0))
+    timeouts = DockerTimeouts(ask_seconds=1.0, make_seconds=1.0)
+    driver = own_site.driver(timeouts=timeouts, host_log_driver=False)  # so creating is the first request
     spec = own_site.spec("exec sleep 1000")
     await driver.probe()
     os.kill(engine.pid, signal.SIGSTOP)
