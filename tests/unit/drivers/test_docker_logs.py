@@ -56,6 +56,13 @@ def test_after_a_restart_entries_of_the_last_time_are_not_copied_again():
     assert list(new_output(engine_gives(log, mark.at), mark)) == [b"c\n"]
 
 
+def test_after_a_restart_new_entries_of_the_same_whole_second_are_copied_once():
+    mark = Position(BASE, ALL, tail=b"a\n")
+    log = [(BASE, b"a\n"), (BASE, b"b\n"), (BASE, b"a\n")]
+    assert list(new_output(engine_gives(log, mark.at), mark)) == [b"b\n", b"a\n"]
+    assert list(new_output(engine_gives(log, mark.at), mark)) == []
+
+
 def test_entries_of_two_streams_out_of_order_are_all_copied():
     mark = Position(0)
     log = [(BASE + 5, b"a\n"), (BASE + 3, b"b\n"), (BASE + 7, b"c\n")]

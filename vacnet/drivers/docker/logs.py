@@ -64,6 +64,11 @@ class Position(msgspec.Struct):
     """The time of the newest copied entry in Unix nanoseconds; 0 if there is none or it has no time."""
     copied: int = 0
     """How many entries with this time were copied. All parts of a long line have the same time."""
+    tail: bytes = b""
+    """After a restart, the end of the copy, if the times are whole seconds as in Podman 4.
+
+    Entries of the same second may then have come since, so the time does not tell which were copied.
+    """
     file: tuple[int, int] = _UNSEEN
     """Inode and size of the engine's log file at the last copy."""
     due: float = 0.0
@@ -120,8 +125,10 @@ class ConsoleLogs:
 
     def _position(self, container: Container) -> Position:
         if container.machine_id not in self._positions:
-            at = _time_of_copy(self._machines / container.machine_id / CONSOLE)
-            self._positions[container.machine_id] = Position(at, ALL if at else 0)
+            log = self._machines / container.machine_id / CONSOLE
+            at = _time_of_copy(log)
+            tail = _tail_of_copy(log) if at and not at % 10**9 else b""
+            self._positions[container.machine_id] = Position(at, ALL if at else 0, tail)
         return self._positions[container.machine_id]
 
 
@@ -134,6 +141,13 @@ def _time_of_copy(log: Path) -> int:
                 if (found := path.lstat()).st_size:
                     return found.st_mtime_ns
     return 0
+
+
+def _tail_of_copy(log: Path) -> bytes:
+    with suppress(OSError), os.fdopen(os.open(log, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
+        file.seek(max(0, file.seek(0, os.SEEK_END) - PIECE_BYTES))
+        return file.read(PIECE_BYTES)
+    return b""
 
 
 def _file_state(log_path: str) -> tuple[int, int]:
@@ -169,12 +183,17 @@ def new_output(frames: Iterable[bytes], position: Position) -> Iterator[bytes]:
 
     Stdout and stderr share a log, so entries may be slightly out of order. They are copied anyway.
     """
-    start, known, first = position.at, position.copied, True
+    start, known, tail, first = position.at, position.copied, position.tail, True
     for frame in frames:
         at, output = split_entry(frame)
         if first and start and at > start:
             yield NOTE
+        if first and tail:
+            position.copied, position.tail = 0, b""
         first = False
+        if tail and at == start and known > 0:
+            known = known if output in tail else 0
+            position.copied += known > 0
         if at == start and known > 0:
             known -= 1
             continue
