@@ -198,7 +198,8 @@ class SpaceTarget(msgspec.Struct):
         ends.append(self._review_overflow(settings.overflow_after_seconds, members, now))
         self._changes_at = min((members.changes_at, local.next_change(now), *ends))
         self._set_validity(now)
-        self._dormant_since = min(self._dormant_since, now) if self.is_dormant else math.inf
+        is_calm = self.is_dormant and not self._awaits_later_answers
+        self._dormant_since = min(self._dormant_since, now) if is_calm else math.inf
         if _has_changed(window, local.window):
             yield PersistWindow(local.target.name, local.window)
         if hold.identity != local.hold.identity:
@@ -211,6 +212,13 @@ class SpaceTarget(msgspec.Struct):
         expires_at = expires_at if expires_at > now else math.inf
         self._valid_until = min(self._changes_at, expires_at)
         self.expires_at = expires_at if self.is_dormant else math.inf
+
+    @property
+    def _awaits_later_answers(self) -> bool:
+        """Whether an empty queue has yet to end a back-off, release jobs or excuse machines."""
+        local, own = self.local, self.local.jobs
+        is_set_aside = self.status.jobs_set_aside or own.set_aside.stayed
+        return bool(local.window.streak or is_set_aside or own.unjudged or local.nowork_ends)
 
     def is_at_rest(self, now: float) -> bool:
         """Return whether the same answer again would change nothing but its time."""
