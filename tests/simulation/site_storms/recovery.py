@@ -132,8 +132,15 @@ def _await_leaving(site):
         steps = STEPS_DOWN * max(target.work_seconds, target.idle_seconds / 2)
         kept = max(target.spare_machines, target.min_machines_running)
         until = site.clock.now + PATIENCE_MAX * RECENT_PART * target.idle_seconds + steps
+        if _has_failed_everywhere(site, target.name):  # workers stay until one has shown that new ones run
+            until += target.backoff_seconds + target.fizzle_seconds
         while sum(len(node.running(target.name)) for node in site.nodes.values()) > kept:
             require(site.clock.run_next(until), "idle workers stay", target.name)
+
+
+def _has_failed_everywhere(site, name):
+    known = filter(None, (node.agent.scheduler.targets.get(name) for node in site.nodes.values()))
+    return all(target.local.back_off.count for target in known)
 
 
 def _await_back_off(site, name):
