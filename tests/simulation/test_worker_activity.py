@@ -8,7 +8,9 @@ from msgspec.structs import replace
 from tests.simulation.deployed_site import BROKEN, NO_JOBS, OLD, STAYS, Site
 from tests.simulation.workers import Run, at_hour
 from vacnet.agent.long_running.leaving import NOT_NEEDED, STUCK, UNHEALTHY
+from vacnet.agent.long_running.leaving import OLD as OLD_AGE
 from vacnet.agent.workers.news import WorkerChecked, WorkersReported
+from vacnet.config import layers
 from vacnet.decide import tickets
 from vacnet.simulate.node import Node
 from vacnet.simulate.payloads import Workload
@@ -93,6 +95,29 @@ def test_the_only_worker_stays_during_a_long_job_and_takes_the_next_ones():
     options = "jobs_per_processor = 4\nmax_machines_running = 1\n"
     run = site(jobs((10, 1), (900, 10)) + "jobs_per_processor = 4", options)
     assert max(with_lengths(run, 3000, 1).until(920).waits("app")[1:]) < 5
+
+
+@pytest.fixture
+def aging_worker(monkeypatch):
+    """A site with one worker, whose default age is 2,000 s. It begins a job, and ten more come at that age."""
+    defaults = layers.with_long_running_defaults
+    monkeypatch.setattr(
+        layers,
+        "with_long_running_defaults",
+        lambda *args: replace(defaults(*args), max_wallclock_seconds=2000),
+    )
+    options = "jobs_per_processor = 4\nmax_machines_running = 1\nidle_seconds = 1000\n"
+    return site(jobs((10, 1), (2000, 10)) + "jobs_per_processor = 4", options, hosts=1)
+
+
+def test_a_worker_leaves_for_the_default_age_only_after_its_long_job(aging_worker):
+    run = with_lengths(aging_worker, 2490, 1)
+    assert run.until(2010).jobs_started("app") == 11
+    assert asked(run.until(2600), OLD_AGE) == [pytest.approx(2510, abs=15)]
+
+
+def test_a_worker_that_is_never_idle_leaves_before_twice_the_default_age(aging_worker):
+    assert len(asked(with_lengths(aging_worker, 9000, 1).until(4000), OLD_AGE)) == 1
 
 
 def test_a_busy_worker_leaves_when_its_jobs_have_fitted_into_the_others_for_ten_minutes():

@@ -181,8 +181,11 @@ class Leaving(msgspec.Struct):
             return machine.created_at + (1 - LAST_PART * (1 + chance)) * (deadline_at - machine.created_at)
 
         old_at = shortly_before(machine.deadline_at)
-        if machine.definition.outlives_deadline:  # those that had to wait do not all go together either
-            delay = chance * LAST_PART * machine.definition.max_wallclock_seconds
+        if machine.definition.outlives_deadline:
+            age = machine.definition.max_wallclock_seconds
+            if not machine.activity.is_free:  # it would take no other job until its longest one has ended
+                old_at += age
+            delay = chance * LAST_PART * age  # those that had to wait do not all go together either
             old_at = max(old_at, self.target.rollout.retirement_held_at + delay) if retires else math.inf
         old_at = min(old_at, shortly_before(self.capacity.host.facts.deadline_at or math.inf))
         if self.now < old_at:

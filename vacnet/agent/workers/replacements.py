@@ -51,9 +51,9 @@ class Replacements(msgspec.Struct):
         self._successor_works |= any(
             one.has_passed if self._last.was_unhealthy else one.has_worked for one in newest
         )
+        successors = (one for one in workers if one.created_at >= self._first_at - INEXACT_SECONDS)
         self._successor_is_faulty = any(
-            self._first_at - INEXACT_SECONDS <= one.created_at > one.activity.faulty_since - YOUNG_SECONDS
-            for one in workers
+            one.activity.faulty_since < one.created_at + YOUNG_SECONDS for one in successors
         )
         told = [row.replaced for row in others if row.replaced]
         self._has_helped = self._successor_works or any(one.successor_works for one in told)
