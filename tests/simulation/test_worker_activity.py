@@ -99,7 +99,7 @@ def test_the_only_worker_stays_during_a_long_job_and_takes_the_next_ones():
 
 @pytest.fixture
 def aging_worker(monkeypatch):
-    """A site with one worker, whose default age is 2,000 s. It begins a job, and ten more come at that age."""
+    """One worker, whose default age is 2,000 s. It begins a job, and ten more come at that age."""
     defaults = layers.with_long_running_defaults
     monkeypatch.setattr(
         layers,
