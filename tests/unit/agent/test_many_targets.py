@@ -159,9 +159,11 @@ def test_each_answer_of_a_queue_that_stays_empty_is_shown_and_passed_on():
 
 def test_the_last_answer_of_an_empty_queue_expires_in_time_when_its_polls_hang():
     agent, target = make_resting_agent()
-    run_at_rest(agent, 31.0, 44.9, waiting=None)
+    run_at_rest(agent, 31.0, 35.1, waiting=None)
+    agent.handle(events.QueueAnswered("q0", 0), 35.5)  # no poll is due when this one expires
+    run_at_rest(agent, 35.5, 50.4, waiting=None)
     assert target.demand.kind is DemandKind.LONG_RUNNING
-    run_at_rest(agent, 44.9, 45.1, waiting=None)
+    run_at_rest(agent, 50.4, 50.6, waiting=None)
     assert target.demand.kind is DemandKind.UNANSWERED
 
 
