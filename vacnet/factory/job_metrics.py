@@ -7,7 +7,7 @@ from collections.abc import Callable
 from operator import attrgetter
 
 from vacnet.api.space import TargetState
-from vacnet.api.workers import WorkerState
+from vacnet.api.workers import JobRates, WorkerState
 from vacnet.factory.scrape import MetricSpec, Samples, Scrape
 
 _ABSENT = "Absent while that is unknown."
@@ -45,6 +45,19 @@ def _fullest_memory(scrape: Scrape) -> Samples:
     return [((target,), ratio) for target, ratio in sorted(fullest.items())]
 
 
+def _known(count: int | None, *, is_partial: bool) -> int | None:
+    """A sum that lacks some workers is a lower bound, and one of 0 says nothing."""
+    return None if is_partial and not count else count
+
+
+def _jobs_running(target: TargetState) -> int | None:
+    return _known(target.jobs_running, is_partial=target.workers_unreported > 0)
+
+
+def _rate(value: Callable[[JobRates], int | None]) -> Callable[[TargetState], int | None]:
+    return lambda one: _known(value(one.jobs), is_partial=one.jobs.is_partial) if one.jobs else None
+
+
 def _is_partial(target: TargetState) -> float | None:
     return float(target.jobs.is_partial) if target.jobs and target.jobs.done_per_minute is not None else None
 
@@ -74,17 +87,17 @@ JOB_METRICS: tuple[MetricSpec, ...] = (
     _of_space(
         "vacnet_space_jobs_running",
         "Jobs that the target's workers report as running, without workers that are leaving.",
-        attrgetter("jobs_running"),
+        _jobs_running,
     ),
     _of_space(
         "vacnet_space_jobs_done_per_minute",
         "Attempts of the target's jobs that have ended in the last minute, failed ones too.",
-        lambda target: target.jobs.done_per_minute if target.jobs else None,
+        _rate(attrgetter("done_per_minute")),
     ),
     _of_space(
         "vacnet_space_jobs_failed_per_minute",
         "Attempts of the target's jobs that have failed in the last minute.",
-        lambda target: target.jobs.failed_per_minute if target.jobs else None,
+        _rate(attrgetter("failed_per_minute")),
     ),
     _of_space(
         "vacnet_space_jobs_partial",

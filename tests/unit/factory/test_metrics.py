@@ -10,6 +10,7 @@ from tests import wording
 from tests.support import job_scenes, scenes
 from tools.space.space import free_ports
 from vacnet.agent.workers.throughput import Throughput
+from vacnet.api.workers import JobRates
 from vacnet.factory import metrics, scrape
 from vacnet.factory.metrics_server import FactoryCollector, MetricsError, MetricsServer, address_of
 from vacnet.factory.scrape import RecordCounts, Scrape, decision_histogram
@@ -135,6 +136,17 @@ def test_what_is_not_known_about_jobs_has_no_sample():
     assert told("vacnet_space_oldest_job_age_seconds") == {"exports": 4000, "mail": 16}
     assert told("vacnet_workers", state="stuck") == {"exports": 1, "mail": 0}
     assert told("vacnet_fullest_memory_ratio") == {"exports": 1950 / 2048, "mail": 712 / 2048}
+
+
+@pytest.mark.parametrize("count", [0, 3])
+def test_a_sum_that_lacks_workers_has_no_sample_if_it_is_zero(count):
+    jobs = JobRates(done_per_minute=count, failed_per_minute=count, is_partial=True)
+    target = replace(job_scenes.TARGETS[0], jobs=jobs, jobs_running=count, workers_unreported=1)
+    seen = replace(_seen(), space=replace(scenes.SPACES["healthy"], targets=(target,)))
+    told = {one.name: [each.value for each in one.samples] for one in FactoryCollector(seen).collect()}
+    assert told["vacnet_space_jobs_partial"] == [1]
+    for name in ("running", "done_per_minute", "failed_per_minute"):
+        assert told[f"vacnet_space_jobs_{name}"] == ([count] if count else []), name
 
 
 # --- the counts of the record ---------------------------------------------------------------------
