@@ -235,6 +235,7 @@ _EXAMPLES: dict[str, tuple[dict[str, str], str]] = {
     "VacnetBadFiles": ({'vacnet_problems{instance="a",about="keys"}': "2x120"}, "20m"),
     "VacnetJobsDoNotStart": ({**_TWO_SPACES, 'vacnet_problems{instance="a",about="untaken"}': "1x500"}, "1h"),
     "VacnetWorkersStuck": ({'vacnet_problems{instance="a",about="workers"}': "1x120"}, "1h"),
+    "VacnetOutputNotSent": ({'vacnet_problems{instance="a",about="journal"}': "1x120"}, "1h"),
     "VacnetMachinesFail": (
         {
             'vacnet_machines_ended_total{instance="a",target="t",outcome="error"}': "0+1x120",
@@ -289,6 +290,8 @@ def _case(series: dict[str, str], at: str, expected: int) -> dict[str, object]:
 def _cases() -> list[dict[str, object]]:
     """Return a test for each alert, and one in which all of their series are as in good times."""
     bad = [_case(series, at, 1) for series, at in _EXAMPLES.values()]
+    others = ("leaving", "image-check", "log-driver")
+    bad += [_case({f'vacnet_problems{{instance="a",about="{one}"}}': "1x120"}, "1h", 1) for one in others]
     names = [name for series, _ in _EXAMPLES.values() for name in series]
     return [*bad, _case({name: f"{int(name.startswith('up{'))}x600" for name in names}, "10h", 0)]
 
