@@ -9,6 +9,7 @@ from tests.unit.drivers.docker_samples import ended
 from vacnet.drivers.docker import monitor
 from vacnet.drivers.docker.monitor import Monitor
 from vacnet.drivers.docker.status import ContainerEvidence, describe
+from vacnet.machines.driver import Usage
 
 HERE = "/"
 """As a container's id: it is in the path of every cgroup."""
@@ -48,6 +49,12 @@ def test_an_end_that_the_engine_missed_is_reported_after_a_while(containers, whi
     seen = describe(containers.correct(gone), ContainerEvidence())
     assert (seen.running, seen.began, seen.exit_code, seen.lost) == (False, True, None, "")
     assert seen.ended_wall is not None
+
+
+def test_a_container_that_can_no_longer_be_measured_keeps_its_totals_but_not_its_memory(containers, reaped):
+    gone = running(reaped)
+    containers.of(gone.machine_id).usage = Usage(7.0, 900, oom_kills=1)
+    assert containers.measure(gone) == Usage(7.0, 0, oom_kills=1)
 
 
 def test_processes_of_an_engine_elsewhere_are_not_missed(containers, reaped, monkeypatch):

@@ -121,6 +121,8 @@ class Monitor:
             observed.memory_peak_bytes = max(memory, peak, observed.memory_peak_bytes)
             if kills > observed.oom_kills:
                 observed.oom_kills, observed.oom_wall = kills, time.time()
+        else:  # the totals still hold, but the memory in use is unknown
+            observed.usage = msgspec.structs.replace(observed.usage, memory_bytes=0)
         return observed.usage
 
     # --- disks --------------------------------------------------------------------------------
