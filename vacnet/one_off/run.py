@@ -42,6 +42,7 @@ _EXIT_CODES = {
     "program.hidden": NOT_FOUND,
     "program.interpreter-missing": NOT_FOUND,
     "program.no-permission": NOT_EXECUTABLE,
+    "program.not-a-file": NOT_EXECUTABLE,
     "docker.permission": Exit.NO_PERMISSION,
 }
 

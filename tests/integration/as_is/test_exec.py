@@ -265,6 +265,12 @@ def test_a_missing_program_is_named(host, site):
     assert done.returncode == (255 if getattr(site, "sandbox", "") == "apptainer" else 127)
 
 
+@only_on(PLAIN, BWRAP, DOCKER, PODMAN)
+def test_a_directory_is_a_program_that_cannot_be_run(host):
+    done = host.run("/etc")
+    assert (done.returncode, b"/etc" in done.stderr) == (126, True)
+
+
 @only_on(PLAIN, BWRAP)
 def test_it_works_although_the_program_of_the_workers_is_missing(host):
     host.set_target(command="/no/such/worker")

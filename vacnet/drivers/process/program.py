@@ -90,8 +90,10 @@ class MachineView(msgspec.Struct, frozen=True, dict=True):
         name, written = launch.command[0], self.target.command[0]
         what = f"the program {written}"
         folders = [""] if "/" in name else launch.variables.get("PATH", SYSTEM_PATH).split(":")
-        paths = (Path(launch.directory, folder, name) for folder in folders)
-        path = next((one for one in paths if one.is_absolute() and is_file(self._on_host(one))), None)
+        paths = [one for folder in folders if (one := Path(launch.directory, folder, name)).is_absolute()]
+        path = next((one for one in paths if is_file(self._on_host(one))), None)
+        if path is None and "/" in name and any(map(self.sees, paths)):
+            raise StartFailedError("program.not-a-file", f"{what} is not a file", "name an executable file")
         if path is None and name.startswith("/"):
             raise StartFailedError(
                 "program.missing", f"{what} is not on this host", "install it, or correct the command setting"
