@@ -35,6 +35,8 @@ from vacnet.one_off.machine import SHELL, Output, Request
 from vacnet.one_off.terminal import say
 from vacnet.paths import exists
 from vacnet.problems import Problem
+from vacnet.record.state import saved_owner
+from vacnet.record.store import DATABASE
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -69,7 +71,8 @@ class AttachedContainer(ContainerStarter):
         """`target` still has its own command."""
         client = DockerClient(settings.docker.socket)
         # An image that we pull is marked as the factory's, which removes it when no target needs it.
-        super().__init__(client, ImagePulls(client, settings.docker, settings.factory.name), CVMFS)
+        owner = saved_owner(Path(settings.state_directory, DATABASE)) or settings.factory.name
+        super().__init__(client, ImagePulls(client, settings.docker, owner), CVMFS)
         self._directory, self._name = directory, _container_name(directory)
         self._has_terminal, self._has_init = request.has_terminal, True
         has_entrypoint = target.runs_as_is or target.container_command != USER_DATA_INSIDE

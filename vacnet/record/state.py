@@ -11,7 +11,7 @@ suspicion longer.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from urllib.parse import quote
@@ -248,7 +248,17 @@ def owner(connection: sqlite3.Connection) -> str:
 
 
 def saved_name(path: Path) -> str:
-    """Return the name of the factory that the database at `path` belongs to; empty if it cannot be read.
+    """Return the name of the factory that the database at `path` belongs to; empty if it cannot be read."""
+    return _peek(path, lambda connection: text(connection, NAME))
+
+
+def saved_owner(path: Path) -> str:
+    """Return the `owner` of the database at `path`; empty if it cannot be read."""
+    return _peek(path, owner)
+
+
+def _peek(path: Path, read: Callable[[sqlite3.Connection], str]) -> str:
+    """Read a text without opening the record.
 
     The state directory is not changed. A database without a log is opened as immutable, or SQLite would
     create files next to it (SQLite, "Write-Ahead Logging", section "Read-Only Databases").
@@ -256,7 +266,7 @@ def saved_name(path: Path) -> str:
     mode = "mode=ro" if exists(path.with_name(f"{path.name}-wal")) else "mode=ro&immutable=1"
     try:
         with closing(sqlite3.connect(f"file:{quote(str(path))}?{mode}", uri=True)) as connection:
-            return text(connection, NAME)
+            return read(connection)
     except (OSError, sqlite3.Error):
         return ""
 

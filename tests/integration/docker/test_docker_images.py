@@ -10,14 +10,19 @@ import sys
 import time
 from base64 import b64encode
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from tests import codes
+from tests.integration.as_is.exec_host import Host
+from tests.unit.record.record_samples import Clocks
 from vacnet.config.sections import PullPolicy
-from vacnet.drivers.docker.client import DockerTimeouts
+from vacnet.drivers.docker.client import DockerClient, DockerTimeouts
+from vacnet.drivers.docker.pulled import PulledImages
 from vacnet.machines.driver import UnavailableError
+from vacnet.record.store import DATABASE
 
 pytestmark = pytest.mark.engine("docker")
 
@@ -68,6 +73,19 @@ async def test_a_missing_image_is_pulled_once_for_all_waiting_starts(own_site, e
     await asyncio.gather(*(driver.start(spec) for spec in specs))
     assert len(own_site.containers()) == 5
     assert _layers_fetched(engine) == 1
+
+
+async def test_an_image_that_exec_has_pulled_is_removed_by_a_factory_that_began_without_a_name(
+    own_site, serve
+):
+    serve()
+    host = Host(own_site)
+    host.set_target(root_image=f"docker://{IMAGE}")
+    await (await Clocks().open(host.factory.state / DATABASE, factory="localhost")).close()
+    with closing(DockerClient(own_site.settings.socket)) as client:
+        assert host.run("true").returncode == 0
+        await PulledImages(client, "localhost").keep_only([])
+    assert own_site.api.images(IMAGE) == []
 
 
 @pytest.mark.slow
