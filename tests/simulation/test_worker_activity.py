@@ -9,7 +9,8 @@ from tests.simulation.deployed_site import BROKEN, NO_JOBS, OLD, STAYS, Site
 from tests.simulation.workers import Run, at_hour
 from vacnet.agent.long_running.leaving import NOT_NEEDED, STUCK, UNHEALTHY
 from vacnet.agent.long_running.leaving import OLD as OLD_AGE
-from vacnet.agent.workers.news import WorkerChecked, WorkersReported
+from vacnet.agent.workers.activity import Activity, Waiting
+from vacnet.agent.workers.news import WorkerChecked, WorkerReport, WorkersReported
 from vacnet.config import layers
 from vacnet.decide import tickets
 from vacnet.simulate.node import Node
@@ -98,14 +99,18 @@ def test_the_only_worker_stays_during_a_long_job_and_takes_the_next_ones():
 
 
 @pytest.fixture
-def aging_worker(monkeypatch):
-    """One worker, whose default age is 2,000 s. It begins a job, and ten more come at that age."""
+def short_default_age(monkeypatch):
     defaults = layers.with_long_running_defaults
     monkeypatch.setattr(
         layers,
         "with_long_running_defaults",
         lambda *args: replace(defaults(*args), max_wallclock_seconds=2000),
     )
+
+
+@pytest.fixture
+def aging_worker(short_default_age):
+    """One worker, whose default age is 2,000 s. It begins a job, and ten more come at that age."""
     options = "jobs_per_processor = 4\nmax_machines_running = 1\nidle_seconds = 1000\n"
     return site(jobs((10, 1), (2000, 10)) + "jobs_per_processor = 4", options, hosts=1)
 
@@ -113,7 +118,16 @@ def aging_worker(monkeypatch):
 def test_a_worker_leaves_for_the_default_age_only_after_its_long_job(aging_worker):
     run = with_lengths(aging_worker, 2490, 1)
     assert run.until(2010).jobs_started("app") == 11
-    assert asked(run.until(2600), OLD_AGE) == [pytest.approx(2510, abs=15)]
+    [asked_at] = asked(run.until(3100), OLD_AGE)
+    assert asked_at > 2500
+
+
+def test_workers_that_were_busy_at_the_default_age_do_not_all_leave_when_their_jobs_end(short_default_age):
+    run = site(jobs((10, 500), (600, 12)), "idle_seconds = 9000\n")
+    with_lengths(run, 2, 1900).until(3100)
+    times = asked(run, OLD_AGE)
+    assert len(times) == 12
+    assert sum(at < 2550 for at in times) <= 4
 
 
 def test_a_worker_that_is_never_idle_leaves_before_twice_the_default_age(aging_worker):
@@ -154,6 +168,22 @@ def test_a_busy_worker_stays_while_its_reports_cannot_be_read_for_a_moment(monke
     run = with_lengths(site(jobs((10, 1)), "idle_seconds = 20\n"), 3000).until(100)
     change_events(monkeypatch, reports=None)
     assert not run.until(150).asked_to_leave
+
+
+def test_a_busy_worker_counts_as_idle_once_no_reports_come_any_more():
+    activity, no_jobs = Activity(), Waiting(float("inf"), 0.0, 0.0)
+    activity.read(WorkerReport(uuid="one", running=1), no_jobs, 100.0)
+    activity.forget()
+    activity.read(None, no_jobs, 115.0)
+    assert activity.is_free
+
+
+def test_busy_workers_that_are_unhealthy_do_not_leave_as_surplus():
+    payload = jobs((10, 1), (11, 3), (12, 1), (13, 3), (14, 1)) + "jobs_per_processor = 4"
+    run = with_lengths(site(payload, "jobs_per_processor = 4\n"), 9000, 60, 9000, 60, 9000).until(100)
+    assert [one.jobs for one in workers(run).values()] == [1, 1, 1]
+    check(run, lambda _: False, 200)
+    assert not asked(run, NOT_NEEDED)
 
 
 def test_a_solo_worker_stays_during_a_long_job_without_a_warning(monkeypatch):

@@ -78,6 +78,8 @@ class OwnMachine(msgspec.Struct):
     """Which of the host's GPUs it has."""
     was_stuck: bool = False
     """Whether it was faulty, and known to have no job, when it was asked to leave."""
+    stays_until: float = -math.inf
+    """Until when it stays beyond its built-in age, because it was busy."""
     activity: Activity = msgspec.field(default_factory=Activity)
 
     @property

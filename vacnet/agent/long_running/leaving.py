@@ -46,6 +46,9 @@ LAST_PART = 0.1
 LOTS = 1024
 BUSY_SURPLUS_SECONDS = 600.0
 """A busy worker stays until it has been surplus for so long, and for `idle_seconds`."""
+BUSY_OLD_SECONDS = 300.0
+"""A worker that is busy at its built-in age is looked at again after once to twice this time, so that not all
+leave in the same lull."""
 
 
 class Leaving(msgspec.Struct):
@@ -155,7 +158,7 @@ class Leaving(msgspec.Struct):
         is_replaced = cut.group is Group.OUTDATED and not target.space.replacement.is_stopped
         if cut.why is Why.OVER_CAP or is_replaced or self._is_moving:
             return any_kind
-        free = (one for one in workers if one.activity.is_free or one.activity.is_faulty)
+        free = (one for one in workers if one.activity.is_free)
         idle = list(choose(target, own_cut(target, cut, only_idle=True), free, now))
         if any_kind:
             target.watch.surplus_since = min(surplus_since, now)
@@ -183,10 +186,12 @@ class Leaving(msgspec.Struct):
         old_at = shortly_before(machine.deadline_at)
         if machine.definition.outlives_deadline:
             age = machine.definition.max_wallclock_seconds
-            if not machine.activity.is_free:  # it would take no other job until its longest one has ended
-                old_at += age
             delay = chance * LAST_PART * age  # those that had to wait do not all go together either
             old_at = max(old_at, self.target.rollout.retirement_held_at + delay) if retires else math.inf
+            if self.now >= max(old_at, machine.stays_until) and not machine.activity.is_free:
+                # It would take no other job until its longest one has ended.
+                machine.stays_until = self.now + (1 + chance) * BUSY_OLD_SECONDS
+            old_at = min(max(old_at, machine.stays_until), old_at + age)
         old_at = min(old_at, shortly_before(self.capacity.host.facts.deadline_at or math.inf))
         if self.now < old_at:
             self.due = min(self.due, old_at)

@@ -105,7 +105,7 @@ class Activity(msgspec.Struct):
 
     def forget(self) -> None:
         """Let the next missing report count at once."""
-        self._heard_at = -math.inf
+        self._heard_at, self._freed_at, self.is_occupied = -math.inf, -math.inf, False
 
     def _follow_use(self, now: float) -> None:
         if self.report:
