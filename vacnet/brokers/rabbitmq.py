@@ -125,10 +125,8 @@ class RabbitClient(Client):
         # All that Celery's workers hold may be tasks for a later time.
         running = min(running, 1) if self._kind is QueueKind.CELERY else running
         own = {name: found[name] for name in self._names if name in found}
-        acknowledged = sum(one.message_stats.ack for one in own.values())
-        counters = (
-            QueueCounters(min(acknowledged, COUNTER_MAX)) if acknowledged > 0 else None
-        )  # some never do
+        acknowledged = sum(one.message_stats.ack for one in own.values())  # some workers acknowledge nothing
+        counters = QueueCounters(min(acknowledged, COUNTER_MAX)) if acknowledged > 0 else None
         return Count(waiting, running, has_moved, oldest_seconds=self._oldest_seconds(own), counters=counters)
 
     def _oldest_seconds(self, found: dict[str, _Statistics]) -> float | None:

@@ -59,21 +59,21 @@ class Ages:
     async def oldest_seconds(self, ends: Ends, now: float) -> float | None:
         """Return None if it is unknown. `now` is the Unix time."""
         jobs, seen = {hash(job) for pair in ends.values() for job in pair}, self._first_seen
-        times = [seen[job] for job in jobs if job in seen]
         self._first_seen = {job: seen.get(job, now) for job in jobs}
         try:
-            times += await self._queued_times(ends, now) if self._may_read else []
+            queued = await self._queued_times(ends, now) if self._may_read else []
         except ResponseError:  # a user may be allowed to count jobs, but not to read them
-            self._may_read = False
+            queued, self._may_read = [], False
+        # A job's own time is better, because an application may give the same id to one job after another.
+        times = [at for at in queued if 0 < at <= now] or [seen[job] for job in jobs if job in seen]
         return max(0.0, now - min(times)) if times else None
 
     async def _queued_times(self, _ends: Ends, _now: float, /) -> list[float]:
         """Return the Unix times from which some of the waiting jobs could have been started."""
         return []
 
-    async def _first_due(self, form: str, score_max: float) -> list[float]:
-        """Return the lowest score in a sorted set of each queue, if it is due."""
-        keys = (self._prefix + form.format(name) for name in self._names)
+    async def _first_due(self, keys: Iterable[str], score_max: float) -> list[float]:
+        """Return the lowest score in each sorted set, if it is due."""
         first = ("WITHSCORES", "LIMIT", 0, 1)
         replies = await self._run(*(("ZRANGEBYSCORE", key, 0, score_max, *first) for key in keys))
         return [score for reply in replies for score in scored(reply).values()]
@@ -85,7 +85,8 @@ class _Rq(Ages):
         texts = await self._run(*(("HGET", key, "enqueued_at") for key in keys))
         times = (decode(b'"%s"' % text, datetime) for text in texts if text)
         queued = [one.replace(tzinfo=one.tzinfo or UTC).timestamp() for one in times if one]
-        return queued + await self._first_due("scheduled:{}", now)
+        scheduled = (f"{self._prefix}scheduled:{name}" for name in self._names)
+        return queued + await self._first_due(scheduled, now)
 
 
 class _Sidekiq(Ages):
@@ -108,6 +109,8 @@ class _Dramatiq(Ages):
 class _BullMq(Ages):
     async def _queued_times(self, ends: Ends, now: float, /) -> list[float]:
         starts = [f"{self._prefix}{name}:" for name in self._names]
+        paused = await self._run(*(("HEXISTS", f"{start}meta", "paused") for start in starts))
+        starts = [start for start, is_paused in zip(starts, paused, strict=True) if not is_paused]
         ranked = await self._run(*(("ZRANGE", f"{start}prioritized", 0, 0) for start in starts))
         keys = {
             start.encode() + job
@@ -120,7 +123,8 @@ class _BullMq(Ages):
             for timestamp, options, was_tried in jobs
             if (made := decode(timestamp, float)) and not was_tried
         ]
-        due = await self._first_due("{}:delayed", int(now * BullMq.SCORES_PER_SECOND))
+        delayed = (f"{start}delayed" for start in starts)
+        due = await self._first_due(delayed, int(now * BullMq.SCORES_PER_SECOND))
         return times + [score / BullMq.SCORES_PER_SECOND for score in due]
 
 

@@ -1,6 +1,7 @@
 """The age of the oldest waiting job, and the counters of a whole queue, with the unchanged libraries."""
 
 import time
+from datetime import UTC, datetime
 
 import pytest
 
@@ -74,6 +75,38 @@ async def test_equal_entries_that_pass_through_a_list_do_not_age(site, asker):
     assert (await queue.ask()).oldest_seconds > 0
     redis.run("rpoplpush", "jobs", "jobs")
     assert (await queue.ask()).oldest_seconds is None
+
+
+@pytest.mark.engine("workers")
+async def test_a_job_with_the_id_of_an_earlier_one_has_its_own_age(site, asker):
+    redis = Redis(site)
+    Application(site, "rq", redis.url).submit()
+    queue = asker("rq", redis.url)
+    await queue.ask()
+    job = redis.run("rpoplpush", "rq:queue:default", "rq:queue:default")
+    now = datetime.now(UTC)
+    redis.run("hset", f"rq:job:{job}", "enqueued_at", now.isoformat())
+    await assert_age(queue, now.timestamp(), now.timestamp())
+
+
+async def test_a_time_that_no_clock_can_show_gives_no_age(site, asker):
+    redis = Redis(site)
+    redis.run("lpush", "bull:jobs:wait", "1")
+    redis.run("hset", "bull:jobs:1", "timestamp", "-1e308", "opts", '{"delay": -1e308}')
+    assert (await asker("bullmq", redis.url, name="jobs").ask()).oldest_seconds is None
+
+
+@pytest.mark.engine("bullmq")
+async def test_the_jobs_of_a_paused_queue_do_not_age_the_others(site, asker):
+    redis = Redis(site)
+    app = Application(site, "bullmq", redis.url)
+    app.submit(queue="second", priority=5)
+    redis.run("hset", "bull:second:meta", "paused", "1")
+    after = time.time()
+    site.wait(lambda: time.time() > after + 0.3, "the job is older than the next")
+    before = time.time()
+    app.submit()
+    await assert_age(asker("bullmq", app.url, name=[app.queue, "second"]), before, time.time())
 
 
 @pytest.mark.engine("workers")
