@@ -166,6 +166,20 @@ async def test_an_outage_that_loses_all_data_silences_nobody_and_lowers_no_count
     await host.until(machine, done=2)
 
 
+async def test_a_worker_of_rq_stays_busy_when_its_hash_is_lost_during_a_job(site, reporter):
+    redis = Redis(site)
+    app = Application(site, "rq", redis.url)
+    host = reporter(app)
+    machine, _ = host.start("--job-monitoring-interval", "1")
+    job = app.submit(HOUR)
+    await host.until(machine, running=1)
+    redis.run("flushall")
+    site.wait(lambda: redis.run("keys", "rq:worker:*"), "the next heartbeat makes a hash without a state")
+    assert (await host.until(machine, is_silent=False)).running == 1
+    app.finish(job)
+    await host.until(machine, running=0)
+
+
 @pytest.mark.parametrize("name", ["worker1@%n", f"{NAME}@elsewhere"])
 async def test_celery_is_heard_with_a_prefix_over_tls_and_across_new_connections(
     site, reporter, monkeypatch, name
@@ -243,6 +257,19 @@ async def test_only_due_messages_of_the_target_count_as_held(site, reporter):
         app.submit()
     assert (await host.wait(lambda news: news.held_seconds > 1)).held_seconds < HOUR
     assert (await other.wait(lambda news: news.reports == ())).held_seconds == 0
+
+
+async def test_messages_behind_too_many_delayed_ones_count_as_held(site, reporter, monkeypatch):
+    monkeypatch.setattr(celery, "READ_MAX", 2)
+    redis = Redis(site)
+    settings = json.dumps({"task_default_rate_limit": "1/h"})
+    app = Application(site, "celery", redis.url, APP_SETTINGS=settings)
+    host = reporter(app)
+    for delay in (HOUR, HOUR, 0, 0):
+        app.submit(delay=delay)
+    host.start()
+    site.wait(lambda: app.ended() and redis.run("hlen", "unacked") == "3", "a task awaits the rate limit")
+    assert (await host.wait(lambda news: news.reports is not None)).held_seconds > 0
 
 
 @pytest.mark.parametrize("kind", ["celery", "rq"])

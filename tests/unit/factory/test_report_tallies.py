@@ -39,7 +39,7 @@ def report_after(*readings):
 
 def test_a_program_that_two_addresses_show_counts_once_with_its_latest_report():
     both = [Program("m", "a", 0, 7), Program("m", "a", 1, 5, is_silent=True)]
-    assert report_after(both, both[::-1]) == WorkerReport(uuid="m", running=0, done=7)
+    assert report_after(both) == report_after(both[::-1]) == WorkerReport(uuid="m", running=0, done=7)
 
 
 def test_a_silent_program_beside_a_living_one_keeps_only_its_finished_jobs():

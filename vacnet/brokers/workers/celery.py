@@ -131,6 +131,8 @@ class _HeldMessages:
         (reply,) = await run(("ZRANGEBYSCORE", index, 0, before, "WITHSCORES", "LIMIT", 0, READ_MAX))
         delivered = scored(reply)
         self._since = await self._by_route(run, delivered) if delivered else {}
+        if len(delivered) == READ_MAX:  # the later ones may be due, and of any queue
+            self._since.setdefault(None, max(delivered.values()))
         self.next_read_at = time.monotonic() + HELD_SECONDS
 
     async def _by_route(self, run: Run, delivered: dict[bytes, float]) -> dict[Route | None, float]:

@@ -88,6 +88,11 @@ class RqWorkers(_Registry):
     usual_prefix, set_name, identity_fields = "rq", "workers", ("hostname", "pid", "birth")
     _FIELDS = ("state", "successful_job_count", "failed_job_count")
 
+    def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
+        super().__init__(queue, server, ca_file)
+        self._busy: set[bytes] = set()
+        """After the server has lost a hash, its worker writes a state only when that changes."""
+
     def _identity(self, fields: _Fields) -> _Identity | None:
         host, pid, birth = (one or b"" for one in fields)
         try:
@@ -102,13 +107,15 @@ class RqWorkers(_Registry):
             ("EXISTS", f"{self._prefix}suspended"),  # a worker that waits for a job does not notice it
             *(self._ask(member, *(self._FIELDS if member in listed else unlisted)) for member, _ in own),
         )
-        programs = []
+        programs, was_busy, self._busy = [], self._busy, set()
         for (member, uuid), fields in zip(own, replies, strict=True):
+            state, good, bad, *more = fields
+            if state == b"busy" or (state is None and member in was_busy):
+                self._busy.add(member)
             if not any(fields):
                 continue
-            state, good, bad, *more = fields
             failed = decode_counter(bad)
-            running, done = int(state == b"busy"), decode_counter(good) + failed
+            running, done = int(member in self._busy), decode_counter(good) + failed
             program = Program(uuid, _key(member), running, done, failed, is_paused=bool(is_suspended))
             if more and more[-1]:
                 del self._own[member]
