@@ -66,13 +66,17 @@ async def test_each_machine_reports_its_own_jobs_beside_a_foreign_worker(site, r
 
 @pytest.mark.parametrize("kind", ["celery", "rq"])
 async def test_a_machine_that_has_ended_reports_once_more_and_its_name_begins_anew(site, reporter, kind):
-    app = Application(site, kind, Redis(site).url)
+    redis = Redis(site)
+    app = Application(site, kind, redis.url)
     host = reporter(app)
     old, worker = host.start()
     job = app.submit(HOUR)
     await host.until(old, running=1)
     worker.terminate()
     app.finish(job)
+    if kind == "rq":  # it may take a minute to exit, and its hash would expire unread
+        site.wait(lambda: redis.run("scard", "rq:workers") == "0", "the worker has signed off")
+        kill(worker)
     worker.wait()
     host.machines.remove(old)
     new = host.add_machine()
