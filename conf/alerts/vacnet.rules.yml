@@ -133,9 +133,9 @@ groups:
             workers on {{ $labels.instance }} stay stuck or unhealthy, or do not leave when asked
           runbook: >-
             `vacnet health` on {{ $labels.instance }} says what is wrong, and what to do. `vacnet machines`
-            shows what each worker does. If workers are stuck or fail `worker_health_command`, vacnet replaces
+            shows what each worker does. If workers are stuck or fail worker_health_command, vacnet replaces
             them by itself, so the cause is probably one that new workers have too, such as a database that is
-            down. It does not replace workers that are blocked or silent, or fail their image's `HEALTHCHECK`.
+            down. It does not replace workers that are blocked or silent, or fail their image's HEALTHCHECK.
       - alert: VacnetOutputNotSent
         expr: vacnet_problems{about=~"journal|log-driver"} > 0
         for: 15m
@@ -143,12 +143,12 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            the output of workers on {{ $labels.instance }} does not reach the journal or the log server;
-            they keep running, and `vacnet logs` still shows it
+            the output of workers on {{ $labels.instance }} does not reach the journal or the log server
           runbook: >-
-            `vacnet health` on {{ $labels.instance }} shows the cause. The journal gets the missing lines when
-            it works again. Containers that started without Docker's log driver never use it, so replace them
-            with `vacnet target restart TARGET` when the log server is back.
+            `vacnet health` on {{ $labels.instance }} shows the cause. The workers keep running, and
+            `vacnet logs` still shows their output. The journal gets the missing lines when it works again.
+            Containers that started without Docker's log driver never use it, so replace them
+            with `vacnet target restart NAME` when the log server is back.
       - alert: VacnetMachinesFail
         expr: >-
             sum by (instance, target) (increase(vacnet_machines_ended_total{outcome="error"}[1h]))
