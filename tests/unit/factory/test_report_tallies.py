@@ -3,7 +3,7 @@
 import time
 
 from tests.unit.machines.samples import spec
-from vacnet.agent.workers.news import WorkerReport
+from vacnet.agent.workers.news import Results, WorkerReport
 from vacnet.brokers.workers.programs import Program
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.reports.own_machines import OwnMachines
@@ -49,8 +49,12 @@ def test_a_silent_program_beside_a_living_one_keeps_only_its_finished_jobs():
 
 def test_a_program_that_the_broker_has_forgotten_is_silent_and_then_counted_once():
     before, after = [Program("m", "a", 1, 5, 1)], [Program("m", "a", 0, 6, 1)]
-    assert report_after(before, []) == WorkerReport(uuid="m", running=1, done=5, failed=1, is_silent=True)
-    assert report_after(before, [], after) == WorkerReport(uuid="m", running=0, done=6, failed=1)
+    assert report_after(before, []) == WorkerReport(
+        uuid="m", running=1, done=5, failed=1, results=Results(4, 1), is_silent=True
+    )
+    assert report_after(before, [], after) == WorkerReport(
+        uuid="m", running=0, done=6, failed=1, results=Results(5, 1)
+    )
 
 
 def test_the_job_of_a_machine_that_was_killed_has_failed():

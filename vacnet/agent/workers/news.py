@@ -8,6 +8,13 @@ REPORT_SECONDS = 2.0
 """How often the reports of workers are read."""
 
 
+class Results(msgspec.Struct, frozen=True):
+    """Attempts at jobs whose result is known."""
+
+    succeeded: int = 0
+    failed: int = 0
+
+
 class WorkerReport(msgspec.Struct, frozen=True, kw_only=True):
     """What the programs in one machine have told their broker. The counters begin at the machine's start."""
 
@@ -17,6 +24,8 @@ class WorkerReport(msgspec.Struct, frozen=True, kw_only=True):
     done: int | None = None
     """The attempts that have ended, failed ones too; None if it does not count them."""
     failed: int | None = None
+    results: Results | None = None
+    """None while they are unknown. Some are only counted during a rollout, and then from zero."""
     is_silent: bool = False
     """Whether its regular reports have ceased. The numbers are then its last ones."""
     is_paused: bool = False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from vacnet.agent.workers.news import WorkerReport
+from vacnet.agent.workers.news import Results, WorkerReport
 from vacnet.brokers.workers.programs import Program
 
 
@@ -39,9 +39,15 @@ class Tally:
             running=sum(one.running for one in programs),
             done=self._done,
             failed=self._failed,
+            results=self._results(),
             is_silent=may_be_silent and not heard,
             is_paused=all(one.is_paused for one in programs),
         )
+
+    def _results(self) -> Results | None:
+        if self._done is None or self._failed is None:
+            return None
+        return Results(succeeded=self._done - self._failed, failed=self._failed)
 
     def last_report(self) -> WorkerReport:
         """Return the report of a machine that has ended, and its jobs with it.
