@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from vacnet.agent.workers.flags import flag_value, shows_host_name
 from vacnet.config.model import Model, Target
 from vacnet.config.queue import Queue, QueueKind
 from vacnet.drivers.host import host_directories
@@ -130,13 +131,13 @@ class _Worker(msgspec.Struct, frozen=True):
         """Yield what keeps a factory from hearing the worker. The flags are those that name it."""
         if not self.target.is_long_running or self.queue.expanded(self.launch.variables).is_on_rabbitmq:
             return
-        named = re.search(rf" (?:{short_flag} ?|{long_flag}[= ])['\"]?([^\s'\"]+)", self.flags)
+        name = flag_value(self.flags, short_flag, long_flag)
         if self._has("--without-heartbeat"):
             text = "with --without-heartbeat the worker does not report what it does"
             yield with_effect(Problem("queue.no-heartbeat", text, "remove that flag"), UNSEEN)
-        elif named and _hides_host_name(named[1]):
-            text = f"the worker's name {named[1]} does not say which machine it runs in"
-            remedy = f"use {short_flag} {named[1].partition('@')[0] or 'celery'}@%h"
+        elif "$" not in name and not shows_host_name(name):  # a variable may well be the machine's name
+            text = f"the worker's name {name} does not say which machine it runs in"
+            remedy = f"use {short_flag} {name.partition('@')[0] or 'celery'}@%h"
             yield with_effect(Problem("queue.hidden-host-name", text, remedy), UNSEEN)
         elif self._has(r" (-P ?|--pool[= ])solo\b"):
             text = (
@@ -170,21 +171,16 @@ class _Worker(msgspec.Struct, frozen=True):
         )
 
     def check_names(self, short_flag: str) -> Iterator[Problem]:
-        served = re.search(rf" (?:{short_flag} ?|--queues[= ])['\"]?([^\s'\"]+)", self.flags)
-        if not served or "$" in f"{served[1]}{self.queue.name}":
+        served = flag_value(self.flags, short_flag, "--queues")
+        if not served or "$" in f"{served}{self.queue.name}":
             return
-        if set(served[1].split(",")) != set(self.queue.names()):
-            yield self._other_names(served[1])
+        if set(served.split(",")) != set(self.queue.names()):
+            yield self._other_names(served)
 
     def _other_names(self, served: str) -> Problem:
         counted = ",".join(self.queue.names())
         text = f"the worker consumes from {served}, but the `queue` setting counts the tasks in {counted}"
         return Problem("queue.other-names", text, f'set name = "{served}" in `queue`')
-
-
-def _hides_host_name(name: str) -> bool:
-    """A name without `@` is taken for the host's part. A variable may well be the machine's name."""
-    return "$" not in name and name.rpartition("@")[2] not in {"", "%h", "%n", "%n.%d"}
 
 
 def _advise(program: str, advice: dict[str, str]) -> Iterator[Problem]:
