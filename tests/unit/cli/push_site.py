@@ -16,6 +16,7 @@ from vacnet.exits import Exit
 from vacnet.host.pushes import read_push
 from vacnet.site.hosts import Host
 from vacnet.site.push import site_hosts
+from vacnet.site.push import steps as push_steps
 from vacnet.site.push.contents import Contents
 from vacnet.site.push.far.end import FarEnd
 from vacnet.site.push.far.messages import decode_request, encode
@@ -90,7 +91,7 @@ class _Pipes:
 class PushSite:
     """Hosts with version 1, as `tar` would have left them."""
 
-    def __init__(self, directory: Path, vacnet, monkeypatch, count: int = 3):
+    def __init__(self, directory: Path, vacnet, monkeypatch, count: int = 3, *, checks_starts: bool = False):
         self.directory, self._vacnet = directory, vacnet
         self.hosts = [directory / f"wn{number}" for number in range(1, count + 1)]
         self.down: set[Path] = set()
@@ -103,6 +104,8 @@ class PushSite:
         monkeypatch.setattr(run, "find_site", self._find_site)
         monkeypatch.setattr(run, "host_problems", lambda _loaded: ())  # it would try ports and engines
         monkeypatch.setattr(site_hosts, "log_in", self._log_in)
+        if not checks_starts:  # it takes a second on each host
+            monkeypatch.setattr(push_steps, "is_checked", lambda _plan: False)
         monkeypatch.setenv("SUDO_USER", "alice")
 
     def _find_site(self, names, options):

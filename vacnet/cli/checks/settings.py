@@ -82,6 +82,16 @@ def host_problems(loaded: LoadedConfig) -> tuple[FileProblem, ...]:
     return (*obstacles, *sorted(missing, key=lambda problem: (problem.place.file, problem.place.line)))
 
 
+def start_problems(settings: Settings) -> Iterator[FileProblem]:
+    """Yield what this host lacks to start machines of the targets. No queue is asked."""
+    engines = (_check_mounts, _check_programs, _check_apptainer, _check_docker, _check_libvirt)
+    on_host = (_process_users, _check_targets, check_services, *engines)
+    for check in (_user_data, _check_images, *(_PROJECT_CHECKS if settings.openstack.cloud else on_host)):
+        yield from check(settings)
+    yield from _check_credentials(settings.targets)
+    yield from _check_commands(settings.targets)
+
+
 _NO_START = "this target's machines will not start here"
 
 

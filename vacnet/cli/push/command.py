@@ -22,6 +22,7 @@ def push(
     undo: bool = False,
     to: Annotated[int | None, Parameter(validator=Number(gte=0))] = None,
     force: bool = False,
+    allow_unstartable: bool = False,
     package: Path | None = None,
     wait: bool = False,
     timeout: Annotated[float | None, Parameter(validator=Number(gte=0))] = None,
@@ -49,6 +50,7 @@ def push(
         undo: Roll back the last push on all hosts or, if this host was edited since, only that edit.
         to: With --undo, the number of the earlier push to roll back to.
         force: Overwrite manual edits on other hosts, and pushes that this host has missed.
+        allow_unstartable: Push even if no host could start a target that the push changes.
         package: Install this deb or rpm on new hosts in the peer list, and on hosts with an older release.
         wait: Wait until the outdated workers have been replaced, and fail if the new workers fail.
         timeout: Stop waiting after this many seconds.
@@ -63,9 +65,18 @@ def push(
     if dry_run and wait:
         raise UsageError("usage.conflict", "use --dry-run or --wait, not both")
     from vacnet.cli.push.run import Choices, push_to_site  # late: no other `config` command needs it
+    from vacnet.site.push.unstartable import StartRule  # late: likewise
 
+    rule = StartRule(allows_unstartable=allow_unstartable, names_hosts=bool(hosts))
     choices = Choices(
-        yes=yes, dry_run=dry_run, undo=undo, to=to, force=force, package=package, json=options.json
+        yes=yes,
+        dry_run=dry_run,
+        undo=undo,
+        to=to,
+        force=force,
+        start_rule=rule,
+        package=package,
+        json=options.json,
     )
     done = push_to_site(hosts, choices, options)
     if wait and (done.has_switched or done.exit_code == Exit.OK):

@@ -21,7 +21,7 @@ from vacnet.quantities import plural
 from vacnet.site.push.contents import Contents
 from vacnet.site.push.destination import Destination
 from vacnet.site.push.far.compare import SETTINGS_FILE
-from vacnet.site.push.far.messages import Entry, digest_of
+from vacnet.site.push.far.messages import CANNOT_START, Entry, digest_of
 from vacnet.site.push.plan import Goal, Plan, describe
 from vacnet.site.push.steps import keeps_old
 
@@ -166,6 +166,16 @@ def _setting_lines(path: str, host: Destination, new: Entry | None, contents: Co
 def failure_lines(hosts: Iterable[Destination]) -> Iterator[str]:
     for group in _groups((host for host in hosts if host.error), lambda host: str(host.error)):
         yield f"{names_of(group)}: FAILED: {group[0].error}"
+
+
+def refusal(plan: Plan) -> str:
+    """Return what to do if the push was refused because of a target; otherwise nothing."""
+    if not any(host.error and host.error.problem.code == CANNOT_START for host in plan.due):
+        return ""
+    remedy = "fix the problem, or push with --allow-unstartable"
+    if plan.own.survey.push and not plan.own.survey.differing:
+        remedy += f"; {plan.own.name} already uses the edited files, which --undo reverts"
+    return f"nothing was pushed, because no checked host could start a changed target; {remedy}"
 
 
 # --- the result -------------------------------------------------------------------------------------

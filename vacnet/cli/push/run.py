@@ -27,6 +27,7 @@ from vacnet.site.push.contents import Contents
 from vacnet.site.push.plan import Goal, Plan, Planner, describe
 from vacnet.site.push.site_hosts import SiteHosts
 from vacnet.site.push.steps import Steps
+from vacnet.site.push.unstartable import StartRule
 from vacnet.site.setup.package import Package
 
 PACKAGE_PROGRAM, PACKAGE_FILES = "/usr/bin/vacnet", "/usr/lib/vacnet/"
@@ -40,6 +41,7 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True):
     undo: bool
     to: int | None
     force: bool
+    start_rule: StartRule
     package: Path | None
     json: bool
 
@@ -80,7 +82,7 @@ def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions
             may_go_on = hosts.upgrade(_on_upgraded)
             plan = planner.admit(plan, hosts.prepare()) if may_go_on else plan
         directory = _working_directory()
-        if may_go_on := may_go_on and carry_out(plan, contents, dry_run=choices.dry_run):
+        if may_go_on := may_go_on and carry_out(plan, contents, choices.start_rule, dry_run=choices.dry_run):
             hosts.start()
     say(report.failure_lines(host for host in hosts.all if host not in told))
     say(report.result_lines(plan) if may_go_on else ())
@@ -96,10 +98,10 @@ def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions
     return Done(code, any(host.has_switched for host in hosts.all), site.config, plan.push.id)
 
 
-def carry_out(plan: Plan, contents: Contents, *, dry_run: bool = False) -> bool:
+def carry_out(plan: Plan, contents: Contents, rule: StartRule, *, dry_run: bool = False) -> bool:
     """Check and switch; return False if an error on one host has kept all from switching."""
     steps = Steps(plan, contents)
-    may_go_on = steps.stage() and (dry_run or _switch(steps))
+    may_go_on = steps.stage() and steps.may_start(rule) and (dry_run or _switch(steps))
     steps.discard()
     return may_go_on
 
@@ -132,7 +134,7 @@ def _printer(*, to_stderr: bool) -> Callable[[Iterable[str]], None]:
 
 
 def _check_here(config: Path) -> None:
-    """Do what `vacnet config check` does. Other hosts only read the settings, which is much faster."""
+    """Do what `vacnet config check` does. Other hosts check less, which is much faster."""
     loaded = load_config(config)
     if any(problem.code == "file.no-permission" for problem in loaded.problems):
         return  # only sudo may read them
@@ -178,6 +180,7 @@ def _exit_code(plan: Plan, *, was_stopped: bool) -> int:
         return Exit.OK
     again = "push again" if plan.goal is Goal.PUSH else "repeat this command"
     then = "no host has applied the settings" if was_stopped else f"fix the problem, and {again}"
+    then = report.refusal(plan) or then
     count = f"{len(failed)} of {plural(len(hosts), 'host')}"
     output.print_message(f"vacnet: failed on {count}: {report.names_of(failed)}; {then}")
     codes = {error.exit_code for error in failed.values()}

@@ -147,7 +147,7 @@ def pull_remedies(section: str, own_file: str, puller: str) -> dict[str, str]:
 
 
 _REMEDIES = pull_remedies("[runtimes.docker]", "~/.docker/config.json", "engine")
-_WITHDRAWN = "image.withdrawn"
+WITHDRAWN = "image.withdrawn"
 """The code if the registry answered, but does not have the image or refuses it to us."""
 
 
@@ -175,7 +175,7 @@ class ImagePulls:
         try:
             await self.ensure(image)
         except UnavailableError as error:
-            if error.problem.code == _WITHDRAWN:
+            if error.problem.code == WITHDRAWN:
                 raise
             is_arriving = image in self._progress and self._progress[image].downloaded_bytes > 0
             if is_arriving or await self._client.ask(lambda api: api.image(image)) is None:
@@ -301,7 +301,7 @@ def pull_failure(image: str, message: str) -> Problem:
     message = shorten(message)
     pattern = find_pattern(message, _REMEDIES)
     return Problem(
-        _WITHDRAWN if pattern in {_WRONG_LOGIN, _DENIED, _UNKNOWN} else "image.pull-failed",
+        WITHDRAWN if pattern in {_WRONG_LOGIN, _DENIED, _UNKNOWN} else "image.pull-failed",
         f"image {image} cannot be pulled from {image_registry(image)}: {message}",
         _REMEDIES.get(pattern, "see the engine's log"),
     )
@@ -321,7 +321,7 @@ async def _why_missing(client: DockerClient, settings: DockerSettings, root_imag
     registry = image_registry(image)
     try:
         here = await client.ask(lambda api: api.image(image)) is not None
-        if here and settings.pull_policy is not PullPolicy.ALWAYS:
+        if here and (settings.pull_policy is not PullPolicy.ALWAYS or is_digest(image)):
             return None
         if settings.pull_policy is PullPolicy.NEVER:
             return _never_pulled(image)

@@ -12,14 +12,28 @@ from vacnet.config.text import clean
 from vacnet.exits import Exit
 from vacnet.problems import Problem
 from vacnet.site.push.far.check import REFUSED
-from vacnet.site.push.far.messages import LINE_BYTES_MAX, Compare, Reply, Request, Survey, decode, encode
+from vacnet.site.push.far.messages import (
+    CANNOT_START,
+    LINE_BYTES_MAX,
+    Compare,
+    Reply,
+    Request,
+    Starts,
+    Survey,
+    decode,
+    encode,
+)
 from vacnet.site.ssh.side_by_side import Failure, side_by_side
 
 ANSWER_SECONDS = 300.0
 """A host reads all its files for most answers."""
 OPEN_MAX = 256
 """So many hosts stay logged in from one step to the next. The others log in again for each step."""
-_EXIT_CODES = {REFUSED: Exit.BAD_SETTINGS, "push.no-permission": Exit.NO_PERMISSION}
+_EXIT_CODES = {
+    REFUSED: Exit.BAD_SETTINGS,
+    CANNOT_START: Exit.BAD_SETTINGS,
+    "push.no-permission": Exit.NO_PERMISSION,
+}
 
 
 class Pipes(Protocol):
@@ -50,6 +64,7 @@ class Destination:
         self.error: Failure | None = None
         """Why it takes no further part."""
         self.warnings: tuple[str, ...] = ()
+        self.starts = Starts()
         self.has_switched = False
         self.old_tree = ""
 

@@ -21,6 +21,7 @@ SENT = (
             "old_trees",
             "build",
             "check",
+            "starts",
             "end",
         )
     ),

@@ -9,11 +9,12 @@ from vacnet.api.client import ClientError
 from vacnet.command_errors import CommandError
 from vacnet.config.text import clean
 from vacnet.site.push.contents import Contents
-from vacnet.site.push.destination import Destination, on_each
+from vacnet.site.push.destination import Destination, as_error, on_each
 from vacnet.site.push.far.check import REFUSED
 from vacnet.site.push.far.end import OVERTAKEN, tree_name
 from vacnet.site.push.far.messages import PIECE_BYTES, Begin, Discard, Stage, Switch, Write
 from vacnet.site.push.plan import Plan
+from vacnet.site.push.unstartable import StartRule, findings, is_checked
 from vacnet.site.ssh.side_by_side import side_by_side
 
 STOPS_ALL = frozenset({REFUSED, OVERTAKEN.code, "push.no-owner", "push.changed"})
@@ -26,11 +27,20 @@ class Steps:
     def __init__(self, plan: Plan, contents: Contents) -> None:
         self._plan, self._contents = plan, contents
         self._names = {host: tree_name(plan.push.generation) for host in plan.due}
+        self._asks_for_starts = is_checked(plan)
 
     def stage(self) -> bool:
         """Bring the tree to the hosts, and let them check it. Return whether they may switch."""
         on_each(self._plan.due, self._stage, "checking")
         return self._plan.own.error is None and not any(map(_stops_all, self._plan.due))
+
+    def may_start(self, rule: StartRule) -> bool:
+        """Return False if no host could start a changed target. Each host's error then says why."""
+        if refusals := rule.refusals(self._plan):
+            self.discard()
+        for host, problem in refusals.items():
+            host.error = as_error(problem)
+        return not refusals
 
     def switch(self) -> bool:
         """Put the tree in force; return False if another push was faster.
@@ -85,7 +95,9 @@ class Steps:
         except CommandError:
             host.ask(Discard(name))
             raise
-        host.warnings = tuple(map(clean, host.ask(Stage(name)).warnings))
+        reply = host.ask(Stage(name, asks_for_starts=self._asks_for_starts))
+        host.starts = reply.starts
+        host.warnings = (*map(clean, reply.warnings), *findings(host))
 
     def _switch(self, host: Destination) -> None:
         host.old_tree = clean(host.ask(Switch(self._names[host], self._plan.push.id)).old_tree)

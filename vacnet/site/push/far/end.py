@@ -12,7 +12,7 @@ import secrets
 import shutil
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -58,6 +58,7 @@ from vacnet.site.push.far.messages import (
     encode,
 )
 from vacnet.site.push.far.old_trees import remove, remove_abandoned, remove_old
+from vacnet.site.push.far.starts import check_starts
 from vacnet.site.push.far.switch import exchange, finish, make_current, switch
 
 OVERTAKEN = Problem(
@@ -126,7 +127,7 @@ class FarEnd:
                     with (tree / CONTENTS / f"{digest}.part").open("ab") as file:
                         file.write(data)
             case Stage():
-                return Reply(warnings=self._stage(tree))
+                return self._stage(tree, request)
             case Switch():
                 return Reply(old_tree=self._switch(tree))
         return Reply()
@@ -185,17 +186,21 @@ class FarEnd:
                 missing.append(digest)
         return tuple(missing)
 
-    def _stage(self, tree: Path) -> tuple[str, ...]:
+    def _stage(self, tree: Path, request: Stage) -> Reply:
         order = decode((tree / ORDER).read_bytes(), Begin)
         comparison = self._compare(order)
         sync(*map(self._accept, list((tree / CONTENTS).glob("*.part"))), tree / CONTENTS)
         self._build(tree, order, comparison)
-        if not comparison.folders:
-            return ()
+        warnings = self._check(tree, comparison.folders) if comparison.folders else ()
+        if not request.asks_for_starts:
+            return Reply(warnings=warnings)
+        return Reply(warnings=warnings, starts=check_starts(self.config, tree, order, comparison.folders))
+
+    def _check(self, tree: Path, folders: Sequence[str]) -> tuple[str, ...]:
         probes = [tree / CURRENT / folder for folder in FOLDERS]
         for _ in range(2):  # find out now whether the file system can do it
             exchange(*probes)
-        return check_settings(self.config, tree, comparison.folders)
+        return check_settings(self.config, tree, folders)
 
     def _accept(self, part: Path) -> Path:
         if file_digest(part) != part.stem:

@@ -16,6 +16,7 @@ T = TypeVar("T")
 LINE_BYTES_MAX = 64 << 20
 PIECE_BYTES = 1 << 20
 PATHS_MAX = 100_000
+CANNOT_START = "push.cannot-start"
 
 Digest = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 TreeName = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]+-[0-9a-f]{12}\Z")]
@@ -110,6 +111,35 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     """Why the host could not switch."""
 
 
+class StartsQuestion(msgspec.Struct, frozen=True):
+    """Asks a host's own release for `Starts`."""
+
+    config: str
+    staged: dict[str, str]
+    """Where each folder is that the push replaces."""
+    before: dict[str, str]
+    """The paths that the push changes, each with a copy of the earlier file; empty if there was none."""
+
+
+class TargetStart(msgspec.Struct, frozen=True):
+    """Whether a host could start a target."""
+
+    target: str
+    obstacles: tuple[Problem, ...] = ()
+    """Why it certainly could not."""
+    is_unsuited: bool = False
+    """Whether it is too small or lacks the engine, which may be on purpose."""
+    warnings: tuple[Problem, ...] = ()
+
+
+class Starts(msgspec.Struct, frozen=True):
+    """What a host has found out about the targets that a push changes."""
+
+    targets: tuple[TargetStart, ...] = ()
+    unchecked: str = ""
+    """Why it could not find out."""
+
+
 # --- requests ---------------------------------------------------------------------------------------
 
 
@@ -159,6 +189,7 @@ class Stage(msgspec.Struct, frozen=True, tag=True):
     """Builds the new tree beside the old one, and checks its settings."""
 
     name: TreeName
+    asks_for_starts: bool = False
 
 
 class Switch(msgspec.Struct, frozen=True, tag=True):
@@ -191,5 +222,6 @@ class Reply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     pieces: tuple[bytes, ...] = ()
     missing: tuple[Digest, ...] = ()
     warnings: tuple[str, ...] = ()
+    starts: Starts = Starts()
     old_tree: str = ""
     """Where the files are that a switch has replaced."""

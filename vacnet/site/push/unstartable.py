@@ -1,0 +1,79 @@
+"""Decides from what the hosts have found whether a push leaves a changed target that none can start."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from vacnet.config.text import clean
+from vacnet.problems import Problem
+from vacnet.site.push.destination import Destination
+from vacnet.site.push.far.messages import CANNOT_START, TargetStart
+from vacnet.site.push.plan import Goal, Plan
+
+FINDINGS_MAX = 40
+"""How many lines are shown for one host."""
+
+
+class StartRule(msgspec.Struct, frozen=True, kw_only=True):
+    """When a push is refused."""
+
+    allows_unstartable: bool = False
+    names_hosts: bool = False
+    """Whether the push is only for some hosts."""
+
+    def refusals(self, plan: Plan) -> dict[Destination, Problem]:
+        """Return why each host could not start the targets that none could; nothing if the push may go on."""
+        checked = [host for host in plan.due if host.error is None]
+        if self.allows_unstartable or not _is_new(plan) or any(host.starts.unchecked for host in checked):
+            return {}
+        is_whole_site = not self.names_hosts and len(checked) > len(plan.others)
+        by_target: dict[str, list[TargetStart]] = {}
+        for start in (start for host in checked for start in host.starts.targets):
+            by_target.setdefault(start.target, []).append(start)
+        refused = {
+            name
+            for name, starts in by_target.items()
+            if all(one.obstacles for one in starts)
+            and (is_whole_site or not all(one.is_unsuited for one in starts))
+        }
+        reasons = {
+            host: [line for one in host.starts.targets if one.target in refused for line in _obstacles(one)]
+            for host in checked
+        }
+        return {
+            host: Problem(CANNOT_START, "; ".join(lines[:FINDINGS_MAX]))
+            for host, lines in reasons.items()
+            if lines
+        }
+
+
+def is_checked(plan: Plan) -> bool:
+    """Return whether the hosts look for obstacles. A rollback must not even wait for a registry."""
+    is_first = len(plan.history.versions) == 1
+    is_there_already = any(host.is_compared and not host.survey.differing for host in plan.others)
+    return plan.goal is Goal.PUSH and not (is_first and is_there_already)
+
+
+def findings(host: Destination) -> tuple[str, ...]:
+    """Return a line for each thing that a host's check has found."""
+    lines = [
+        line
+        for start in host.starts.targets
+        for line in (*_obstacles(start), *(f"{start.target}: {one}" for one in start.warnings))
+    ]
+    if host.starts.unchecked:
+        lines.append(f"did not check whether it can start the changed targets: {host.starts.unchecked}")
+    more = [f"and {len(lines) - FINDINGS_MAX} more"] if len(lines) > FINDINGS_MAX else []
+    return tuple(map(clean, (*lines[:FINDINGS_MAX], *more)))
+
+
+def _obstacles(start: TargetStart) -> Iterator[str]:
+    return (f"cannot start {start.target}: {problem}" for problem in start.obstacles)
+
+
+def _is_new(plan: Plan) -> bool:
+    """A push that some host has is only being completed, and the hosts that have it are not asked again."""
+    pushes = (host.survey.push for host in (plan.own, *plan.others) if host.is_compared)
+    return not any(push and push.id == plan.push.id for push in pushes)
