@@ -65,6 +65,8 @@ class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
     """The factory that reports `problem`."""
     left_on: tuple[str, ...] = ()
     """Factories that have its workers or spare machines, but are absent or too old to replace them."""
+    lacks_task_events: bool = False
+    """Whether its command runs Celery without `-E`, so that failed tasks may have gone unnoticed."""
 
 
 class SpaceRollout(Response, frozen=True, kw_only=True):

@@ -50,6 +50,11 @@ def progress(state: SpaceRollout) -> str:
 def finished(state: SpaceRollout) -> str:
     """Return the message for a replacement that is over."""
     lines = list(map(_outcome, state.targets)) or ["no running workers needed to be replaced"]
+    lines += [
+        f"{clean(one.name)}: a rollout notices failing tasks only if Celery runs with -E, on Redis"
+        for one in state.targets
+        if one.lacks_task_events and one.has_run
+    ]
     return "\n".join((*lines, *_left_out(state)))
 
 

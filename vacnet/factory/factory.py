@@ -25,13 +25,13 @@ from vacnet.agent.events import (
     Event,
     HostChanged,
     KeysChanged,
+    MachineStarted,
     Notify,
     SettingsChanged,
     Stopping,
 )
 from vacnet.api.conditions import Topic
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.model import Target
 from vacnet.config.peers_file import Peer
 from vacnet.config.show import until_restart
 from vacnet.config.site import Settings
@@ -200,6 +200,8 @@ class Factory:
         )
         self._images = Images(self._revisions, self._drivers, self._sources, self._feed, changed)
         self._rollouts = Rollouts(self._revisions, self._images, lambda: self._agent, self._warnings)
+        machines, targets = self._manager.unfinished, lambda: self._agent.scheduler.targets
+        self._reports = ReportReader(machines, targets, lambda: self.settings.fetch, self._feed)
 
     def _make_orders(self) -> orders.AdminOrders:
         return orders.AdminOrders(
@@ -320,9 +322,7 @@ class Factory:
             self._credentials.run(),
             self._commands.run(),
             self._queues.run(),
-            ReportReader(
-                self._manager.unfinished, self._definition, lambda: self.settings.fetch, self._feed
-            ).run(),
+            self._reports.run(),
             self._resolver.run(),
             watch_losses(self._endpoint, self.notify, self._warnings),
             self._accounting.run(),
@@ -454,10 +454,6 @@ class Factory:
         self._targets.warn_of_offer(self._drivers.offer)
         self._feed(SettingsChanged(self._agent_settings()))
 
-    def _definition(self, name: str) -> Target | None:
-        target = self._agent.scheduler.targets.get(name)
-        return target.definition if target else None
-
     def _agent_settings(self) -> AgentSettings:
         offer, advertised = self._drivers.offer, self._resolver.advertised
         targets = self._revisions.definitions()
@@ -469,6 +465,8 @@ class Factory:
         """Pass an event to the agent, or keep it until the agent is created."""
         if self._early_events is None:
             self._loop.feed(event)
+            if isinstance(event, MachineStarted):
+                self._reports.note_start()
         else:
             self._early_events.append(event)
 

@@ -72,9 +72,13 @@ def host_identity(settings: Settings, owner: str) -> HostIdentity:
     return build_identity(settings, owner, boot_id())
 
 
+def until_tick(seconds: float) -> float:
+    return seconds - asyncio.get_running_loop().time() % seconds
+
+
 async def tick(seconds: float) -> None:
     """Sleep until the next multiple of `seconds`, so that all periodic tasks wake the process together."""
-    await asyncio.sleep(seconds - asyncio.get_running_loop().time() % seconds)
+    await asyncio.sleep(until_tick(seconds))
 
 
 class HostMonitor:

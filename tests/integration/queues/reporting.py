@@ -3,9 +3,11 @@
 import asyncio
 import time
 from itertools import count
+from types import SimpleNamespace
 
 from tests.integration.queues.asking import PATIENCE_SECONDS
 from tests.unit.machines.samples import spec
+from vacnet.agent.long_running.own_rollout import OwnRollout
 from vacnet.config.model import Model, Target
 from vacnet.config.queue import QUEUE
 from vacnet.config.sections import FetchSettings
@@ -31,8 +33,10 @@ class Reporter:
         self.target = Target(name="shop", machine_model=Model.PROCESS, queue=queue, idle_seconds=60)
         self.machines = []
         self.news = []
+        self.rollout = OwnRollout()
+        scheduled = SimpleNamespace(definition=self.target, rollout=self.rollout)
         self.reader = ReportReader(
-            lambda: self.machines, {"shop": self.target}.get, FetchSettings, self.news.append
+            lambda: self.machines, lambda: {"shop": scheduled}, FetchSettings, self.news.append
         )
 
     def add_machine(self, name=NAME):

@@ -16,7 +16,7 @@ from vacnet.cli.checks.queues import QueueChecks
 
 pytestmark = [pytest.mark.engine("redis"), pytest.mark.engine("workers"), pytest.mark.slow]
 REPORTING = [one for one in KINDS if one.values[0] in {"celery", "rq", "sidekiq"}]
-CHANNELS = ("+subscribe", "&*.celeryev/worker.*")
+CHANNELS = ("+subscribe", "&*.celeryev/*")
 """As in docs/queues.md."""
 HOUR = 3600
 

@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from vacnet.agent.workers.flags import explains_no_reports
+from vacnet.agent.workers.flags import explains_no_reports, lacks_task_events
 
 
 @pytest.mark.parametrize(
@@ -40,3 +40,18 @@ def test_flags_that_hide_a_worker(line):
 )
 def test_flags_that_do_not(line):
     assert not explains_no_reports(shlex.split(line))
+
+
+@pytest.mark.parametrize(
+    ("line", "is_lacking"),
+    [
+        ("celery -A shop worker", True),
+        ("sudo -E celery -A shop worker --exclude-queues slow", True),
+        ("celery -A shop worker -E", False),
+        ("sh -c 'celery -A shop worker --task-events'", False),
+        ("airflow celery worker", False),
+        ("rq worker", False),
+    ],
+)
+def test_whether_celery_lacks_the_flag_for_the_events_of_tasks(line, is_lacking):
+    assert lacks_task_events(shlex.split(line)) == is_lacking

@@ -81,6 +81,12 @@ async def test_the_end_says_whether_a_new_machine_has_run_and_leaves_out_unchang
     wording.check(list(map(rollouts.finished, states)))
 
 
+async def test_the_end_says_that_celery_has_shown_no_failures():
+    done = await look(DONE)
+    lacking = replace(done, targets=(replace(done.targets[0], lacks_task_events=True),))
+    wording.check(rollouts.finished(lacking))
+
+
 async def test_it_fails_if_a_factory_has_stopped_or_machines_are_out_of_reach():
     stopped = await look(STOPPED)
     left = TargetRollout(name="shop", outdated=0, on_trial=0, has_run=True, left_on=("wn03", "wn04"))

@@ -29,6 +29,13 @@ def shows_host_name(name: str) -> bool:
     return name.rpartition("@")[2] in {"", "%h", "%n", "%n.%d"}
 
 
+def lacks_task_events(command: Sequence[str]) -> bool:
+    """Return whether this is Celery's own worker, without `-E`. That of Airflow has no such flag."""
+    flags = _celery_flags(command)
+    is_celery = flags is not None and not any("airflow" in word for word in command)
+    return is_celery and not re.search(r" (-E|--(task-)?events)\b", flags or "")
+
+
 def explains_no_reports(command: Sequence[str]) -> bool:
     """Return whether a sound worker with this command may never be heard.
 

@@ -1,6 +1,6 @@
 """The heartbeats of Celery's workers, and the messages that they hold.
 
-Workers publish heartbeats also without `-E`. The events of tasks have other channels, and are not received.
+Workers publish heartbeats also without `-E`. The events of tasks have other channels.
 """
 
 from __future__ import annotations
@@ -8,13 +8,11 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterable
-from typing import Annotated
 
-import msgspec
 from msgspec.structs import replace
 
+from vacnet.agent.workers.news import Results
 from vacnet.brokers.connections import TooLargeError
-from vacnet.brokers.counts import COUNTER_MAX
 from vacnet.brokers.redis_connection import Run, scored
 from vacnet.brokers.redis_layouts import (
     READ_MAX,
@@ -27,6 +25,7 @@ from vacnet.brokers.redis_layouts import (
     routes_to,
 )
 from vacnet.brokers.redis_summaries import UNREAD_SECONDS
+from vacnet.brokers.workers.celery_events import JSON, Envelope, Event, Number, TaskResults, channels
 from vacnet.brokers.workers.programs import Machines, Program, Reading
 from vacnet.brokers.workers.source import PROGRAMS_MAX, Source
 from vacnet.brokers.workers.subscription import Subscription
@@ -37,43 +36,32 @@ SILENT_BEATS = 3
 """A worker is silent once it has missed this many heartbeats, and for `SILENT_SECONDS`."""
 HELD_SECONDS = 10.0
 """How often held messages are read, and how old they must be. Most are acknowledged much sooner."""
-_JSON = "application/json"
-
-_Number = Annotated[int, msgspec.Meta(ge=0, le=COUNTER_MAX)]
 
 
-class _Envelope(msgspec.Struct, rename="kebab"):
-    content_type: str
-    body: bytes
-
-
-class _Heartbeat(msgspec.Struct):
+class _Heartbeat(Event):
     """The event of that name, and those with which a worker goes online and offline."""
 
-    hostname: Annotated[str, msgspec.Meta(max_length=500)]
-    pid: _Number
-    active: _Number
-    processed: _Number
+    active: Number
+    processed: Number
     """The tasks that it has started."""
-    timestamp: float
     freq: float = 0.0
     """The seconds between heartbeats."""
 
 
 def _parse_heartbeat(message: bytes) -> _Heartbeat | None:
     """Return None for anything else, and for a heartbeat in another format than JSON, such as pickle."""
-    envelope = decode(message, _Envelope)
-    return decode(envelope.body, _Heartbeat) if envelope and envelope.content_type == _JSON else None
+    envelope = decode(message, Envelope)
+    return decode(envelope.body, _Heartbeat) if envelope and envelope.content_type == JSON else None
 
 
 def is_not_json(message: bytes) -> bool:
-    envelope = decode(message, _Envelope)
-    return envelope is not None and envelope.content_type != _JSON
+    envelope = decode(message, Envelope)
+    return envelope is not None and envelope.content_type != JSON
 
 
 def subscribe(queue: Queue, server: Server, ca_file: str) -> Subscription:
-    start = f"{queue.prefix}/{int(server.database)}.celeryev/worker."
-    return Subscription(server, ca_file, [start + event for event in ("heartbeat", "online", "offline")])
+    events = ("worker.heartbeat", "worker.online", "worker.offline")
+    return Subscription(server, ca_file, channels(queue, server, *events))
 
 
 class CeleryHeartbeats(Source):
@@ -82,6 +70,7 @@ class CeleryHeartbeats(Source):
     def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
         super().__init__(queue, server, ca_file)
         self._subscription = subscribe(queue, server, ca_file)
+        self._results = TaskResults(queue, server, ca_file)
         self._held = _HeldMessages(queue.prefix)
         self._heard: dict[tuple[str, str], tuple[Program, float]] = {}
         """By machine and node name, the last report and when the worker counts as silent."""
@@ -89,23 +78,30 @@ class CeleryHeartbeats(Source):
 
     async def _read(self, machines: Machines) -> Reading:
         since_wall, self._fetched_wall = self._fetched_wall, time.time()
+        if not self.wants_results:
+            self._results.close()
+        # These come first, so that the sender of each has been heard going online.
+        task_events = await self._results.fetch() if self.wants_results else []
         messages, now = await self._subscription.fetch(), time.monotonic()
         heard = self._heard = {key: last for key, last in self._heard.items() if key[0] in machines}
         for beat in filter(None, map(_parse_heartbeat, messages)):
-            name, _, host = beat.hostname.rpartition("@")
-            wall = max(beat.timestamp, since_wall)  # the clock of a virtual machine may be behind
-            uuid = machines.find(host, beat.pid, wall) or machines.find(name, 0, wall)
+            uuid = beat.find_machine(machines, since_wall)
             if uuid and (len(heard) < PROGRAMS_MAX or (uuid, beat.hostname) in heard):
                 done = max(beat.processed - beat.active, 0)
                 program = Program(uuid, f"{beat.hostname}:{beat.pid}", beat.active, done)
                 heard[uuid, beat.hostname] = program, now + max(SILENT_SECONDS, SILENT_BEATS * beat.freq)
+        self._results.count(task_events, {name for _, name in heard}, machines, since_wall)
         if now >= self._held.next_read_at:
             self._join().renew_if_old()
             await self._held.read(self._run)
         programs = [replace(one, is_silent=True) if now > until else one for one, until in heard.values()]
         return Reading(programs, self._held.seconds)
 
+    def take_results(self, uuid: str) -> Results | None:
+        return self._results.take(uuid)
+
     async def close(self) -> None:
+        self._results.close()
         self._subscription.close()
         await super().close()
 

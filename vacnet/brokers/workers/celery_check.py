@@ -25,7 +25,7 @@ FETCH_SECONDS = 0.05
 _FORBIDDEN = Problem(
     "queue.no-subscribe",
     "the user in url has no permission to receive the heartbeats of Celery's workers",
-    "grant that user +subscribe &*.celeryev/worker.*",
+    "grant that user +subscribe &*.celeryev/*",
 )
 _REFUSED = Problem(
     "queue.no-channels",

@@ -7,6 +7,7 @@ from typing import Protocol
 
 import msgspec
 
+from vacnet.agent.workers.news import Results
 from vacnet.config.model import Target
 from vacnet.config.queue import Queue, QueueKind
 
@@ -16,6 +17,10 @@ _KINDS = frozenset({QueueKind.CELERY, QueueKind.RQ, QueueKind.SIDEKIQ})
 def queue_with_reports(target: Target) -> Queue | None:
     """Return the target's queue if its workers report, provided that their broker is Redis."""
     return target.queue if target.is_long_running and target.queue and target.queue.kind in _KINDS else None
+
+
+def add_up(before: Results | None, new: Results) -> Results:
+    return Results(before.succeeded + new.succeeded, before.failed + new.failed) if before else new
 
 
 class Program(msgspec.Struct, frozen=True):

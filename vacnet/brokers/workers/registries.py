@@ -51,6 +51,9 @@ class _Registry(Source):
         await pipeline.check_role()  # a replica that is not in sync would show old states
         (members,) = await self._run(("SRANDMEMBER", self._prefix + self.set_name, PROGRAMS_MAX))
         listed = set(members)
+        for member, machine in self._own.items():
+            if machine not in machines:  # with `--name`, the next worker may be there already
+                self._identities.pop(member, None)
         await self._identify(listed)
         self._own = {member: uuid for member, uuid in self._own.items() if uuid in machines}
         for member, who in self._identities.items():

@@ -11,6 +11,7 @@ from typing import Any
 from redis.exceptions import RedisError
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
+from vacnet.agent.workers.news import Results
 from vacnet.brokers.connections import MISTAKES, RECONNECT_SECONDS, explain
 from vacnet.brokers.redis_connection import Command, refusal
 from vacnet.brokers.redis_pipeline import RedisPipeline, shared_pipeline
@@ -33,6 +34,8 @@ class Source(ABC):
         self.reading: Reading | None = None
         """The result of the last `read`; None if that failed."""
         self.problem: Problem | None = None
+        self.wants_results = False
+        """Whether `read` also gets the results of jobs where that is costly."""
         self._prefix, self._server, self._ca_file = queue.prefix, server, ca_file
         self._pipeline: RedisPipeline | None = None
         self._retry_at = -math.inf
@@ -59,6 +62,10 @@ class Source(ABC):
     @abstractmethod
     async def _read(self, machines: Machines) -> Reading:
         """Connect if necessary, and ask."""
+
+    def take_results(self, uuid: str) -> Results | None:  # noqa: ARG002 (only Celery has such results)
+        """Return a machine's results since the last call, if its programs do not count them themselves."""
+        return None
 
     async def close(self) -> None:
         """Drop the connections. `read` connects again."""

@@ -13,6 +13,7 @@ import msgspec
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.workers.flags import lacks_task_events
 from vacnet.api.conditions import Topic
 from vacnet.api.rollouts import HostRollout, SpaceRollout, TargetRollout
 from vacnet.factory.host import boot_seconds
@@ -126,6 +127,7 @@ class RolloutQuery(msgspec.Struct):
             has_run=any(one.has_run for one in answers.values()),
             problem=answers[troubled].problem if troubled else None,
             problem_on=troubled,
+            lacks_task_events=target is not None and lacks_task_events(target.definition.command),
             left_on=names_of(
                 one for one, row in rows if row and row.machines_running + row.machines_starting
             ),

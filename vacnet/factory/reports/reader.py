@@ -8,11 +8,13 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.workers.news import REPORT_SECONDS, WorkersReported
 from vacnet.brokers.counter import QueueVariables
 from vacnet.brokers.workers.programs import Program, Reading, queue_with_reports
@@ -21,7 +23,7 @@ from vacnet.config.queue import Queue, QueueKind, Server, Service
 from vacnet.config.sections import FetchSettings
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
-from vacnet.factory.host import tick
+from vacnet.factory.host import until_tick
 from vacnet.factory.reports.own_machines import OwnMachines
 from vacnet.factory.reports.tally import Tally
 from vacnet.machines.machine import Machine
@@ -49,6 +51,7 @@ class _Watched(msgspec.Struct):
     ended: dict[str, Machine] = {}
     tallies: dict[str, Tally] = {}
     names: tuple[str, ...] = ()
+    is_rolling_out: bool = False
     places: list[_Place] | None = None
     """All its addresses on Redis, because a worker that has failed over stays there; None if unknown."""
 
@@ -59,26 +62,37 @@ class ReportReader:
     def __init__(
         self,
         machines: Callable[[], Iterable[Machine]],
-        definition: Callable[[str], Target | None],
+        targets: Callable[[], Mapping[str, ScheduledTarget]],
         fetch: Callable[[], FetchSettings],
         tell: Callable[[WorkersReported], None],
     ) -> None:
-        """`machines` returns the unfinished ones, and `definition` the target that has a name today."""
-        self._machines, self._definition, self._fetch, self._tell = machines, definition, fetch, tell
+        """`machines` returns the unfinished ones, and `targets` today's targets by name."""
+        self._machines, self._targets, self._fetch, self._tell = machines, targets, fetch, tell
         self._own = OwnMachines()
         self._watched: dict[str, _Watched] = {}
         self._sources: dict[_Place, Source] = {}
         self._jobs = Tasks[str | _Place, None]()
         self._imports = HangSafeReader()
+        self._is_due = asyncio.Event()
 
     async def run(self) -> None:
         """Read for ever. Cancelling this closes the connections."""
         try:
             while True:
-                await tick(REPORT_SECONDS)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(until_tick(REPORT_SECONDS)):
+                        await self._is_due.wait()
+                self._is_due.clear()
                 await self.report()
         finally:
             await self.close()
+
+    def note_start(self) -> None:
+        """Do a round at once if a rollout has begun, so that no result of its first worker is missed."""
+        known = {name for name, one in self._watched.items() if one.is_rolling_out}
+        targets = map(self._targets().get, {one.spec.target.name for one in self._machines()} - known)
+        if any(one and _is_rolling_out(one) and queue_with_reports(one.definition) for one in targets):
+            self._is_due.set()
 
     async def close(self) -> None:
         await self._jobs.close()
@@ -92,6 +106,11 @@ class ReportReader:
         places &= self._sources.keys()  # a late `_locate` may name one that was just closed
         for place in self._sources.keys() - places - self._jobs.running.keys():
             await self._sources.pop(place).close()
+        rolling = {
+            place for one in self._watched.values() if one.is_rolling_out for place in one.places or ()
+        }
+        for place in places:
+            self._sources[place].wants_results = place in rolling
         await self._do({place: partial(self._sources[place].read, self._own) for place in places})
         programs = {place: _by_machine(self._sources[place].reading) for place in places}
         for watched in self._watched.values():
@@ -115,11 +134,12 @@ class ReportReader:
         if not (machines or before):
             return
         for name in machines.keys() | {name for name, last in before.items() if last.machines}:
-            target, now = self._definition(name), machines.get(name, {})
-            if target and (queue := queue_with_reports(target)):
+            scheduled, now = self._targets().get(name), machines.get(name, {})
+            if scheduled and (queue := queue_with_reports(target := scheduled.definition)):
                 watched = self._watched[name] = before.get(name) or _Watched(target, queue)
                 watched.ended = {uuid: one for uuid, one in watched.machines.items() if uuid not in now}
                 watched.target, watched.queue, watched.machines = target, queue, now
+                watched.is_rolling_out = _is_rolling_out(scheduled)
         self._own.use(one for each in self._watched.values() for one in (each.machines | each.ended).values())
 
     async def _locate(self, watched: _Watched) -> None:
@@ -153,12 +173,19 @@ class ReportReader:
             if found or uuid in before:
                 tally = watched.tallies[uuid] = before.get(uuid) or Tally(uuid)
                 tally.update(found)
+                tally.add_results([source.take_results(uuid) for source in sources])
+                if not watched.is_rolling_out:
+                    tally.forget_results()
                 has_ended = uuid in watched.ended
                 reports.append(
                     tally.last_report() if has_ended else tally.report(may_be_silent=may_be_silent)
                 )
         held_seconds = max(reading.held_seconds(watched.names) for reading in readings)
         return WorkersReported(watched.target.name, tuple(reports), held_seconds)
+
+
+def _is_rolling_out(target: ScheduledTarget) -> bool:
+    return target.rollout.is_active or target.rollout.is_stopped
 
 
 def _by_machine(reading: Reading | None) -> _ByMachine:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from vacnet.agent.workers.news import Results, WorkerReport
-from vacnet.brokers.workers.programs import Program
+from vacnet.brokers.workers.programs import Program, add_up
 
 
 class Tally:
@@ -17,6 +17,8 @@ class Tally:
         self._are_gone = False
         self._done: int | None = None
         self._failed: int | None = None
+        self._heard: Results | None = None
+        """What events have shown during this rollout."""
 
     def update(self, programs: Collection[Program]) -> None:
         """Take all that the broker shows of the machine now."""
@@ -30,6 +32,14 @@ class Tally:
             self._done = _risen(self._done, one.done, last.done if last else None)
             self._failed = _risen(self._failed, one.failed, last.failed if last else None)
         self._programs = newest or self._programs
+
+    def add_results(self, new: Iterable[Results | None]) -> None:
+        """Take what each address has shown since the last call. A replica repeats its master's events."""
+        if most := max(filter(None, new), key=lambda one: one.succeeded + one.failed, default=None):
+            self._heard = add_up(self._heard, most)
+
+    def forget_results(self) -> None:
+        self._heard = None
 
     def report(self, *, may_be_silent: bool) -> WorkerReport:
         heard = [one for one in self._programs.values() if not (one.is_silent or self._are_gone)]
@@ -46,7 +56,7 @@ class Tally:
 
     def _results(self) -> Results | None:
         if self._done is None or self._failed is None:
-            return None
+            return self._heard
         return Results(succeeded=self._done - self._failed, failed=self._failed)
 
     def last_report(self) -> WorkerReport:
