@@ -40,6 +40,8 @@ local SHAPES = {
         { "push", "bytes" },
         { "scope", "bytes" },
         { "contents", "bytes" },
+        { "is_for_all", "bool" },
+        { "awaited", "bytes" },
     },
     FactoryRow = {
         { "version", "int" },
@@ -180,6 +182,7 @@ local SHAPES = {
         { "jobs", "shape", "Jobs" },
         { "replaced", "shape", "Replaced" },
         { "replaced_age", "int" },
+        { "settings_version", "int" },
     },
     Announce = {
         { "start", "int" },

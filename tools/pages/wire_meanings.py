@@ -112,7 +112,9 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             "",
             (
                 "bit 0: the host is unfit for the target, and asks last; bit 1: it is unfit or doubted; "
-                "bit 2: long-running workers have taken or finished a job since the answer before"
+                "bit 2: long-running workers have taken or finished a job since the answer before; "
+                "bit 3: the host can run its `settings_version`; bit 4: a command there waits until a worker "
+                "of the highest `settings_version` has run"
             ),
         ),
         "use": ("", "what the target has had on this factory; left out while shares have no memory"),
@@ -122,6 +124,13 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "jobs": ("", "how the jobs are getting on; left out if nothing of that is known"),
         "replaced": ("", "left out unless any factory has replaced a faulty worker in the last two hours"),
         "replaced_age": ("deciseconds", "time since this factory last did so, within two hours"),
+        "settings_version": (
+            "",
+            (
+                "twice the number of the push that last changed what the target runs; after an edit, one "
+                "more than twice that of the factory's last push; left out if neither is known"
+            ),
+        ),
     },
     "Jobs": {
         "done_per_minute": ("jobs", "attempts that have ended in the last minute; nil if unknown"),
@@ -215,6 +224,8 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "push": ("random", "tells two pushes with the same number apart; empty: none"),
         "scope": ("hash", "stands for its sealing key and its processor architecture"),
         "contents": ("hash", "stands for its document *contents*; empty: not known yet"),
+        "is_for_all": ("", "that push was addressed to all hosts"),
+        "awaited": ("", "for each host that the push names and that lacks it, two bytes of its name's hash"),
     },
     "Condition": {
         "name": ("text", "a condition of `vacnet health`; printable"),

@@ -33,6 +33,7 @@ from vacnet.decide.share_factors import BEHIND_FACTOR
 from vacnet.decide.shares import Contender
 from vacnet.decide.target_status import TargetStatus
 from vacnet.decide.tickets import NO_CAP
+from vacnet.decide.versions import MissedPush
 from vacnet.gossip.rows import TargetRow
 
 BUG_PAUSE_SECONDS = 60.0
@@ -65,6 +66,8 @@ class ScheduledTarget(msgspec.Struct):
     starvation: Starvation = msgspec.field(default_factory=Starvation)
     turn: OwnTurn = msgspec.field(default_factory=OwnTurn)
     rollout: OwnRollout = msgspec.field(default_factory=OwnRollout)
+    missed_push: MissedPush | None = None
+    """The push without which this host starts no machines of it."""
     offered: bool = True
     """Whether the settings offer it. If not, it stays only until its last machine has ended."""
     drawn_at: float = -math.inf

@@ -14,6 +14,7 @@ import msgspec
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.readiness import Host
+from vacnet.agent.versions import leaves_successors_to_others
 from vacnet.api.rules import Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
@@ -155,6 +156,7 @@ CONSTRAINTS: Mapping[Rule, Callable[[StartCheck], object]] = {
     Rule.HEALTH_FAILED: Blocked(Rule.HEALTH_FAILED),
     Rule.HEALTH_NOT_HERE: Blocked(Rule.HEALTH_NOT_HERE),
     Rule.HEALTH_UNCHECKED: Blocked(Rule.HEALTH_UNCHECKED),
+    Rule.VERSION_MISSED: lambda check: check.target.missed_push,
     Rule.ENGINE_AWAY: lambda check: check.host.facts.engines_away.get(check.definition.machine_model),
     Rule.CLOUD_UNFIT: Blocked(Rule.CLOUD_UNFIT),
     Rule.CVMFS_AWAY: lambda check: check.unreadable_repository,
@@ -163,6 +165,7 @@ CONSTRAINTS: Mapping[Rule, Callable[[StartCheck], object]] = {
     Rule.LOCAL_SUSPECT: _is_suspect,
     Rule.LOCAL_BACK_OFF: _is_paused_here,
     Rule.LOCAL_DRAINED: lambda check: check.now < check.local.emptied_until,
+    Rule.VERSION_OLD: lambda check: leaves_successors_to_others(check.target),
     Rule.CAP_FACTORY: _is_at_host_cap,
     Rule.CAP_SPACE: _is_at_space_cap,
     Rule.QUOTA_UNKNOWN: Blocked(Rule.QUOTA_UNKNOWN),

@@ -24,6 +24,7 @@ UNFIT = (
     Rule.HOLD_HERE,
     Rule.HEALTH_FAILED,
     Rule.HEALTH_NOT_HERE,
+    Rule.VERSION_MISSED,
     Rule.ENGINE_AWAY,
     Rule.CLOUD_UNFIT,
     Rule.CVMFS_AWAY,

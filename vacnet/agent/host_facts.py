@@ -9,6 +9,7 @@ import msgspec
 
 from vacnet.api.rules import Rule
 from vacnet.config.model import Model
+from vacnet.decide.versions import Version
 from vacnet.gossip.rows import RowCondition, SharedSettings
 
 EVERY_TARGET = ""
@@ -50,6 +51,10 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """What other hosts should show about this one."""
     shared: SharedSettings | None = None
     """The push, files and images that other hosts compare with theirs."""
+    versions: Mapping[str, Version] = msgspec.field(default_factory=lambda: MappingProxyType({}))
+    """By target."""
+    trials: frozenset[str] = frozenset()
+    """The targets of which a command on this host wants to see a worker run."""
 
     def why_blocked(self, rule: Rule, target: str) -> str:
         """Return why a constraint in `blocked` stops a target; empty if it does not."""

@@ -6,6 +6,8 @@ from msgspec.structs import replace
 
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.scheduler import Scheduler
+from vacnet.agent.versions import runs_version
+from vacnet.decide.versions import NO_VERSION
 from vacnet.gossip.rows import CAN_START_MAX, NO_CLAIM, RESERVATION, TargetRow
 
 BACKLOG_PART = 1 / 8
@@ -17,6 +19,8 @@ def row_of(scheduler: Scheduler, target: ScheduledTarget, now: float) -> TargetR
     """Return this factory's row of a target."""
     claim, reservation = target.claim, target.reservation
     unclaimed = NO_CLAIM if reservation.kept_at is None else RESERVATION
+    facts = scheduler.host.facts
+    version = facts.versions.get(target.name, NO_VERSION).number
     return replace(
         target.watch.add_to(target.local.row(now), now),
         can_start=min(CAN_START_MAX, scheduler.capacity.can_start(target, now)) if target.is_candidate else 0,
@@ -26,6 +30,9 @@ def row_of(scheduler: Scheduler, target: ScheduledTarget, now: float) -> TargetR
         processors_awaited=target.awaited.processors,
         use=scheduler.memory.use_of(target.name),
         rollout=target.rollout.row(target.local, now),
+        version=version,
+        runs_version=version > 0 and runs_version(target, scheduler.capacity),
+        wants_trial=target.name in facts.trials,
     )
 
 

@@ -44,6 +44,7 @@ from vacnet.agent.share_memory import ShareMemory
 from vacnet.agent.spares import Spares, edit
 from vacnet.agent.starts import Starts
 from vacnet.agent.turns import Turns
+from vacnet.agent.versions import review_versions
 from vacnet.api.rules import LACKS_ROOM, Decision, Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement
@@ -231,6 +232,7 @@ class Scheduler:
             switched = target.switch_queue(self.host, self.rules, now)
             if switched or now >= min(target.space.next_update(now), target.local.queue.due):
                 self._update(target, now)
+        review_versions(self.in_turn(), self.host, members)
         self._review_fitness(members, now)
         self.memory.review(members, self.space_capacity, now)
         self._review_rollouts(now)

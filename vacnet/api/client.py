@@ -208,10 +208,13 @@ class Client:
         )
 
     def rollout(self, target: str, waited_seconds: float) -> SpaceRollout:
-        """Return how far the space is with replacing the machines of a target; if that is empty, of all."""
+        """Return how far the space is with replacing the machines of a target; if that is empty, of all.
+
+        While this is asked, the space tries a worker of each changed target, even if no job waits.
+        """
         path = f"/v1/targets/{quote(target, safe='')}/rollout" if target else "/v1/space/rollout"
         patient = Client(self.socket_path, max(self.timeout_seconds, SPACE_ANSWER_SECONDS))
-        return patient.ask(_with_query(path, {"waited": int(waited_seconds)}), None, SpaceRollout)
+        return patient.ask(_with_query(path, {"waited": int(waited_seconds), "try": 1}), None, SpaceRollout)
 
     def log(
         self, machine: str, *, tail: int | None = None, since: int = 0, follow: bool = False

@@ -47,6 +47,10 @@ class HostRollout(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the successor of a machine that has left is still to start."""
     has_run: bool
     problem: Problem | None
+    is_latest: bool = False
+    """Whether the factory's last push, or an edit since, has changed the target."""
+    may_try: bool = False
+    """Whether it has the newest version of long-running workers, and is neither held nor drained."""
 
 
 class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,10 +71,16 @@ class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
     """Factories that have its workers or spare machines, but are absent or too old to replace them."""
     lacks_task_events: bool = False
     """Whether its command runs Celery without `-E`, so that failed tasks may have gone unnoticed."""
+    awaits_trial: bool = False
+    """With `try=1`: whether a worker has yet to show that the new version runs."""
 
 
 class SpaceRollout(Response, frozen=True, kw_only=True):
-    """`GET /v1/space/rollout` and `/v1/targets/{target}/rollout`, `waited` seconds after a change."""
+    """`GET /v1/space/rollout` and `/v1/targets/{target}/rollout`, `waited` seconds after a change.
+
+    With `try=1`, the space also starts one worker of each changed target of long-running workers, even if
+    no job is waiting. Repeat the request at least once a minute until the rollout is over.
+    """
 
     is_over: bool
     """Whether all live factories have noticed the change, and have nothing left to replace."""

@@ -39,6 +39,7 @@ class Rule(enum.StrEnum):
     HEALTH_FAILED = "health.failed"
     HEALTH_NOT_HERE = "health.not-here"
     HEALTH_UNCHECKED = "health.unchecked"
+    VERSION_MISSED = "version.missed"
     ENGINE_AWAY = "engine.away"
     CLOUD_UNFIT = "cloud.unfit"
     CVMFS_AWAY = "cvmfs.away"
@@ -47,6 +48,7 @@ class Rule(enum.StrEnum):
     LOCAL_SUSPECT = "local.suspect"
     LOCAL_BACK_OFF = "local.back-off"
     LOCAL_DRAINED = "local.drained"  # a queue was emptied; no host is drained
+    VERSION_OLD = "version.old"
     CAP_FACTORY = "cap.factory"
     CAP_SPACE = "cap.space"
     QUOTA_UNKNOWN = "quota.unknown"
@@ -183,6 +185,7 @@ ADVICE: Mapping[Rule, Advice] = {
     Rule.HEALTH_UNCHECKED: Advice(_SOON),
     Rule.HEALTH_FAILED: Advice(NO_START),
     Rule.HEALTH_NOT_HERE: Advice("no machines start on this host for now"),
+    Rule.VERSION_MISSED: Advice("no machines start on this host for now"),
     Rule.ENGINE_AWAY: Advice(NO_START, "run `vacnet doctor`"),
     Rule.CLOUD_UNFIT: Advice("this factory cannot run its machines"),
     Rule.CVMFS_AWAY: Advice(NO_START),
@@ -191,6 +194,7 @@ ADVICE: Mapping[Rule, Advice] = {
     Rule.LOCAL_SUSPECT: Advice(NO_START, _SEE_LOGS),
     Rule.LOCAL_BACK_OFF: Advice(NO_START, _SEE_LOGS),
     Rule.LOCAL_DRAINED: Advice(NO_START),
+    Rule.VERSION_OLD: Advice("machines start on other hosts"),
     Rule.CAP_FACTORY: Advice("it has all the machines that its limit allows on this host"),
     Rule.CAP_SPACE: Advice("it has all the machines that its limits allow"),
     Rule.QUOTA_UNKNOWN: Advice("machines start when the cloud has responded"),

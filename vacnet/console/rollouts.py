@@ -28,7 +28,10 @@ def _left_out(state: RestartState | SpaceRollout) -> Iterator[str]:
     if state.too_old:
         yield f"too old for rollouts: {_hosts(state.too_old)}; upgrade vacnet there"
     if state.absent:
-        yield f"not reached: {_hosts(state.absent)}; a host catches up when it is back"
+        then = "a host catches up when it is back"
+        if isinstance(state, SpaceRollout):
+            then = "if a host has missed a push, push again when it is back"
+        yield f"not reached: {_hosts(state.absent)}; {then}"
 
 
 def _hosts(names: Sequence[str]) -> str:
@@ -44,6 +47,8 @@ def progress(state: SpaceRollout) -> str:
         return f"waiting for {_hosts(state.unconfirmed)} to load the change"
     left = (one for one in state.targets if one.outdated)
     parts = [f"{clean(one.name)}: {plural(one.outdated, 'outdated machine')} left" for one in left]
+    if untried := [clean(one.name) for one in state.targets if one.awaits_trial]:
+        parts.append(f"trying a new worker of {model.summarize_names(untried)}")
     return "; ".join(parts) or "waiting for the last new machines to show that they work"
 
 

@@ -41,6 +41,8 @@ class Replacement(msgspec.Struct, frozen=True):
     slots_vacated: int = 0
     slots_largest: int = 0
     has_lasted: bool = False
+    is_awaited: bool = False
+    """Whether a command waits for a successor, even if there is nothing to replace."""
 
     def plus(self, rows: Collection[Rollout]) -> Replacement:
         if all(row == NO_ROLLOUT for row in rows):  # each decision adds up those of all targets
@@ -56,12 +58,17 @@ class Replacement(msgspec.Struct, frozen=True):
             slots_on_trial=self.slots_on_trial + sum([row.slots_on_trial for row in rows]),
             slots_vacated=self.slots_vacated + sum([row.slots_vacated for row in rows]),
             slots_largest=max([self.slots_largest, *(row.slots_largest for row in rows)]),
+            is_awaited=self.is_awaited,
             has_lasted=self.has_lasted or any(row.has_lasted for row in rows),
         )
 
     @property
     def is_active(self) -> bool:
-        return bool(self.outdated or self.slots_vacated)
+        return bool(self.outdated or self.slots_vacated or self.is_awaited)
+
+    @property
+    def lacks_trial(self) -> bool:
+        return self.is_awaited and not (self.on_trial or self.is_stopped)
 
     @property
     def is_stopped(self) -> bool:

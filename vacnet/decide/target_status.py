@@ -108,6 +108,9 @@ class Maxima(NamedTuple):
     nowork_life_seconds: float = NEVER
     answer: QueueAnswer = QueueAnswer()
     answered_at: float = NEVER
+    version: int = 0
+    wants_trial: bool = False
+    """These two are of live factories only."""
 
 
 class TargetTotals:
@@ -290,7 +293,10 @@ def _maxima(reports: Collection[TargetReport]) -> Maxima:
         for row in rows
         if (at := row.waiting_at) is not None
     ]
+    marked = [one.row for one in reports if (one.row.version or one.row.wants_trial) and one.live]
     return Maxima(
+        version=max([row.version for row in marked]) if marked else 0,
+        wants_trial=True in [row.wants_trial for row in marked],
         answer=max(answers, default=QueueAnswer()),
         answered_at=max([answer.at for answer in answers], default=NEVER),
         proof_at=max(proofs, default=NEVER),
@@ -448,7 +454,9 @@ def status_from_totals(
     target: Target, window: BackoffWindow, totals: TargetTotals, now: float, scale: Scale = ANY_SCALE
 ) -> TargetStatus:
     """Return the status of `target` from the totals of all rows under `window`."""
-    proof_at, proof_started_at, proof_age_seconds, nowork_life_seconds, answer, answered_at = totals.maxima
+    proof_at, proof_started_at, proof_age_seconds, nowork_life_seconds, answer, answered_at, *_ = (
+        totals.maxima
+    )
     gain = gain_of(target, scale, proof_at - proof_started_at if proof_started_at > NEVER else 0.0)
     state = state_of(window, totals.sums.proofs, gain, now)
     return TargetStatus(

@@ -66,7 +66,7 @@ from vacnet.factory.reports.reader import ReportReader
 from vacnet.factory.repositories import Repositories
 from vacnet.factory.restrictions import Restrictions, deadline_at
 from vacnet.factory.revisions.images import Images
-from vacnet.factory.revisions.rollouts import Rollouts
+from vacnet.factory.revisions.rollouts import new_rollouts
 from vacnet.factory.revisions.watch import Revisions
 from vacnet.factory.scrape import RecordCounts, counters
 from vacnet.factory.settings import LAST_GOOD_SETTINGS, for_agent
@@ -199,9 +199,9 @@ class Factory:
             self._record, self._manager, lambda: self.settings, self.notify, changed, is_copy
         )
         self._images = Images(self._revisions, self._drivers, self._sources, self._feed, changed)
-        self._rollouts = Rollouts(self._revisions, self._images, lambda: self._agent, self._warnings)
         machines, targets = self._manager.unfinished, lambda: self._agent.scheduler.targets
         self._reports = ReportReader(machines, targets, lambda: self.settings.fetch, self._feed)
+        self._rollouts = new_rollouts(self._images, lambda: self._agent, self._warnings, self._host)
 
     def _make_orders(self) -> orders.AdminOrders:
         return orders.AdminOrders(
@@ -223,7 +223,7 @@ class Factory:
         self._host.measure()
         await self._crashes.begin(boot_id(), boot_seconds())
         await self._orders.load()
-        await self._revisions.load()
+        await self._rollouts.load(config)
         machines = await self._manager.adopt()
         self._downtimes.set_settings(self.settings.downtime)
         self._apply_orders()
@@ -232,6 +232,7 @@ class Factory:
         self._credentials.note_targets()
         self._commands.note_settings()
         self._revisions.follow(self._targets.all())
+        self._rollouts.versions.review()
         self._drivers.update_offer(self._targets.all(), self._offer_changed)
         settings = self._agent_settings()
         orders_given = self._orders.holds, self._revisions.restarts()
@@ -299,6 +300,7 @@ class Factory:
             remote=self._remote,
             troubles=SpaceTroubles(self._agent.gossip.table, self._conditions.check, self._remote.conditions),
             rollouts=self._rollouts.report,
+            trials=self._rollouts.trials,
             positions=await snapshots.last_positions(),
             recorder=Recorder(self._agent, self._loop, boot_seconds),
             snapshots=snapshots,
@@ -447,6 +449,7 @@ class Factory:
         self._revisions_changed()
 
     def _revisions_changed(self) -> None:
+        self._rollouts.versions.review()
         self._feed(SettingsChanged(self._agent_settings()))
 
     def _offer_changed(self) -> None:

@@ -22,6 +22,7 @@ from vacnet.agent.readiness import MARGIN
 from vacnet.api.rules import Rule
 from vacnet.config.model import Model
 from vacnet.config.site import Settings
+from vacnet.decide.versions import Version
 from vacnet.drivers.host import is_low_on_inodes
 from vacnet.drivers.openstack.offer import Offer
 from vacnet.gossip.rows import RowCondition, SharedSettings
@@ -145,6 +146,14 @@ class HostMonitor:
     def set_shared(self, shared: SharedSettings) -> None:
         """Set what other hosts compare with their own settings."""
         self._update(shared=shared)
+
+    def set_versions(self, versions: Mapping[str, Version]) -> None:
+        """Set the version of each target."""
+        self._update(versions=MappingProxyType(versions))
+
+    def set_trials(self, targets: frozenset[str]) -> None:
+        """Set the targets of which a command wants to see a worker run."""
+        self._update(trials=targets)
 
     def set_limits(self, draining: str, deadline_at: float | None, settings_bad: str) -> None:
         """Set what prevents this host from starting machines.

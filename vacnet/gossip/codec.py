@@ -47,7 +47,7 @@ from vacnet.gossip.wire_rows import (
 from vacnet.gossip.worker_rows import Jobs, Replaced, Workers
 
 MIB = 1 << 20
-ASKS_LAST, DOUBTED, MOVED = 1, 2, 4
+ASKS_LAST, DOUBTED, MOVED, RUNS_VERSION, WANTS_TRIAL = 1, 2, 4, 8, 16
 """The bits of a row's `marks`."""
 _ASKING = tuple(Asking)
 AGES = (
@@ -221,8 +221,14 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         processors_possible=clamp(row.processors_possible),
         use=None if row.use is None else _use_to_wire(row.use, now),
         rollout=_rollout_to_wire(row.rollout),
+        settings_version=clamp(row.version) or None,
     )
     return _add_queue_to_wire(wire, row, now)
+
+
+def _marks(row: TargetRow) -> int:
+    marks = ASKS_LAST * row.asks_last + DOUBTED * row.doubted + MOVED * row.has_moved
+    return marks + RUNS_VERSION * row.runs_version + WANTS_TRIAL * row.wants_trial
 
 
 def _add_queue_to_wire(wire: WireTarget, row: TargetRow, now: float) -> WireTarget:
@@ -237,7 +243,7 @@ def _add_queue_to_wire(wire: WireTarget, row: TargetRow, now: float) -> WireTarg
         jobs_unproven=clamp(row.jobs_unproven, constants.CODE_MAX),
         jobs_set_aside=clamp(row.jobs_set_aside),
         unneeded=clamp(row.unneeded, constants.U7_MAX),
-        marks=ASKS_LAST * row.asks_last + DOUBTED * row.doubted + MOVED * row.has_moved,
+        marks=_marks(row),
         running=None if row.running == NOT_COUNTED else clamp(row.running, RUNNING_MAX),
         workers=None if row.workers is None else _workers_to_wire(row.workers),
         jobs=None if row.jobs is None else _jobs_to_wire(row.jobs),
@@ -286,6 +292,7 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         processors_awaited=wire.processors_awaited,
         processors_leaving=wire.processors_leaving,
         processors_possible=wire.processors_possible,
+        version=wire.settings_version or 0,
         use=None if wire.use is None else _use_from_wire(wire.use, now),
         rollout=NO_ROLLOUT if wire.rollout is None else Rollout(**asdict(wire.rollout)),
     )
@@ -307,6 +314,8 @@ def _add_queue_to_row(row: TargetRow, wire: WireTarget, now: float) -> TargetRow
         asks_last=bool(wire.marks & ASKS_LAST),
         doubted=bool(wire.marks & DOUBTED),
         has_moved=bool(wire.marks & MOVED),
+        runs_version=bool(wire.marks & RUNS_VERSION),
+        wants_trial=bool(wire.marks & WANTS_TRIAL),
         running=NOT_COUNTED if wire.running is None else wire.running,
         workers=None if wire.workers is None else Workers(**asdict(wire.workers)),
         jobs=None if wire.jobs is None else Jobs(**asdict(wire.jobs)),
@@ -331,7 +340,9 @@ def _conditions_from_wire(conditions: Iterable[WireCondition], now: float) -> tu
 
 
 def _shared_to_wire(shared: SharedSettings) -> WireShared:
-    return WireShared(clamp(shared.generation), shared.push[:8], shared.scope[:4], shared.contents[:8])
+    digests = shared.push[:8], shared.scope[:4], shared.contents[:8]
+    awaited = shared.awaited[: 2 * constants.AWAITED_MAX]
+    return WireShared(clamp(shared.generation), *digests, shared.is_for_all, awaited)
 
 
 def factory_to_wire(row: FactoryRow, version: int, departed_at: float | None, now: float) -> WireFactory:

@@ -160,6 +160,8 @@ CONDITIONS_MAX: Final = 12
 """Conditions in a factory's row."""
 CONDITIONS_BYTES_MAX: Final = 192
 """Their names and targets together, so that the row always fits into a datagram."""
+AWAITED_MAX: Final = 32
+"""Hosts that a row names as lacking a push, with two bytes each. A push to all hosts needs no names."""
 ROWS_MAX: Final = 64
 """Rows or origins in one datagram. In practice, no more than 25 fit."""
 U7_MAX: Final = 127

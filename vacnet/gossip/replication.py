@@ -242,7 +242,7 @@ def _fitted(origin: Origin) -> Origin:
     if len(encode(origin)) <= PAGE_BYTES:
         return origin
     row = msgspec.structs.replace(origin.rows[0], use=None, running=None, rollout=None, workers=None)
-    row = msgspec.structs.replace(row, jobs=None, replaced=None, replaced_age=None)
+    row = msgspec.structs.replace(row, jobs=None, replaced=None, replaced_age=None, settings_version=None)
     return msgspec.structs.replace(origin, rows=[row])
 
 

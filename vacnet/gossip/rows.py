@@ -189,6 +189,10 @@ class SharedSettings(msgspec.Struct, frozen=True):
     """Stands for its key and its processor architecture. `contents` can be compared only if it is equal."""
     contents: bytes = b""
     """A keyed digest of its targets' files and images; empty until they have been read."""
+    is_for_all: bool = False
+    """Whether that push was addressed to all hosts."""
+    awaited: bytes = b""
+    """Stands for the hosts that the push names, and that do not have it yet."""
 
 
 class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
@@ -389,6 +393,12 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """None unless a faulty worker was replaced lately."""
     replaced_at: float | None = None
     """When this host last did so."""
+    version: int = 0
+    """Higher if a later push or edit has changed what the target runs; see `decide.versions`."""
+    runs_version: bool = False
+    """Whether this host can run that version, at the latest when it has room."""
+    wants_trial: bool = False
+    """Whether a command on this host waits until a worker of the newest version has run."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):

@@ -167,6 +167,7 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     jobs: WireJobs | None = None
     replaced: WireReplaced | None = None
     replaced_age: Age | None = None
+    settings_version: U32 | None = None
 
 
 class WireCondition(Struct, array_like=True, frozen=True):
@@ -185,6 +186,8 @@ class WireShared(Struct, array_like=True, frozen=True):
     push: Annotated[bytes, Meta(max_length=8)]
     scope: Annotated[bytes, Meta(max_length=4)]
     contents: Annotated[bytes, Meta(max_length=8)]
+    is_for_all: bool = False
+    awaited: Annotated[bytes, Meta(max_length=2 * constants.AWAITED_MAX)] = b""
 
 
 class WireFactory(Struct, array_like=True, frozen=True):

@@ -38,6 +38,9 @@ class Push(msgspec.Struct, frozen=True, kw_only=True):
     """The folders of targets that are, or once were, this host's own."""
     switched_at: UnixTime = 0.0
     """When this host got it."""
+    is_for_all: bool = False
+    hosts: tuple[str, ...] = ()
+    """The other hosts to which it was addressed. If that was all, only those that were not reached."""
 
 
 def read_push(config: Path) -> Push | None:

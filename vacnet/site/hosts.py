@@ -46,6 +46,8 @@ class Host(msgspec.Struct, frozen=True, kw_only=True):
     """Its IP address in gossip."""
     peer: Peer | None = None
     is_trusted: bool = False
+    is_named: bool = False
+    """Whether the command is only for the hosts on its command line."""
     excluded_as: str = ""
     """The name in `exclude` that its host has, although the factory calls itself something else."""
 
@@ -94,7 +96,9 @@ def choose_hosts(site: Site, answer: Peers | None, names: Sequence[str]) -> Site
 
     def complete(pair: tuple[Host, str]) -> Host:
         host, typed = pair
-        host = _with_ssh_name(host, typed, beside.get(host.address, ()), trusted)
+        host = _with_ssh_name(
+            replace(host, is_named=bool(typed)), typed, beside.get(host.address, ()), trusted
+        )
         return replace(host, excluded_as=_excluded_as(host, excluded)) if excluded else host
 
     with WaitingLine("looking up the hosts"), ThreadPoolExecutor(LOOKUPS_AT_ONCE) as pool:

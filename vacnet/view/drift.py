@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import msgspec
 
 from vacnet.api.conditions import DRIFT_SECONDS, TargetProblem
+from vacnet.decide.versions import MissedPush, marks_of
 from vacnet.gossip.rows import SharedSettings
 from vacnet.gossip.security import Key
 from vacnet.gossip.table import Member
@@ -21,6 +22,7 @@ from vacnet.problems import Problem
 
 GROUPS_MAX = 8
 """How many groups of hosts are compared with this one."""
+TARGETS_NAMED = 3
 
 Digests = Mapping[bytes, bytes]
 """The keyed digest of each item's contents, by that of its name."""
@@ -76,6 +78,25 @@ def missed_push(mine: SharedSettings, others: Iterable[Member]) -> Difference | 
         text = f"its settings differ from those of {other}, because two pushes have the number {generation}"
         problem = Problem("drift.two-pushes", text, "push again from the host that has the right settings")
     return Difference(push, problem, alike, len(hosts[newest]))
+
+
+def how_to_catch_up(factory: str, push: MissedPush) -> str:
+    return f"run `vacnet config push {factory}` on {push.factory}"
+
+
+def holds_back(factory: str, push: MissedPush, targets: Sequence[str]) -> Problem:
+    """Return the warning of a host that starts no machines of some targets, because it has missed a push."""
+    more = f" and {len(targets) - TARGETS_NAMED} more" * (len(targets) > TARGETS_NAMED)
+    names = ", ".join(targets[:TARGETS_NAMED]) + more
+    text = f"it has missed push {push.generation}, so it starts no workers of {names}"
+    return Problem("drift.missed-push", text, how_to_catch_up(factory, push))
+
+
+def awaited(generation: int, hosts: Iterable[str], others: Iterable[Member]) -> bytes:
+    """Return `SharedSettings.awaited`. Hosts that are known to lack the push come before unknown ones."""
+    known = {one.name.lower(): one.row.shared.generation for one in others if one.row.shared}
+    lacking = (name for name in hosts if known.get(name.lower(), 0) < generation)
+    return marks_of(sorted(lacking, key=lambda name: name.lower() not in known))
 
 
 def comparable(mine: SharedSettings, others: Iterable[Member]) -> dict[bytes, list[Member]]:

@@ -24,6 +24,7 @@ from vacnet.decide.target_status import Claim, TargetStatus
 from vacnet.decide.tickets import claimed_machines, processors_left
 from vacnet.gossip.rows import Hold
 from vacnet.quantities import duration, plural, size
+from vacnet.view.drift import how_to_catch_up
 from vacnet.view.reserve import explain_reserve
 
 
@@ -179,6 +180,13 @@ def _repository(check: StartCheck) -> str:
     )
 
 
+def _missed_push(check: StartCheck) -> str:
+    if (push := check.target.missed_push) is None:
+        return ""
+    text = f"this host has missed push {push.generation}, so its version of the target is outdated"
+    return f"{text}; {how_to_catch_up(check.host.settings.factory, push)}"
+
+
 def _not_made(check: StartCheck) -> str:
     return f"{check.local.not_made}; next attempt in {_until(check, check.local.not_made_until)}"
 
@@ -323,12 +331,16 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.HOLD_SPACE: lambda check: describe_hold(check.local.hold, check.now),
     Rule.HOLD_HERE: lambda check: check.host.facts.holds[check.target.name],
     Rule.HOST_VETO: lambda check: VETOES[check.host.vetoes[0]](check.host),
+    Rule.VERSION_MISSED: _missed_push,
     Rule.ENGINE_AWAY: lambda check: check.host.facts.engines_away[check.definition.machine_model],
     Rule.CVMFS_AWAY: _repository,
     Rule.TARGET_NOT_MADE: _not_made,
     Rule.LOCAL_SUSPECT: _suspect,
     Rule.LOCAL_BACK_OFF: _failed_here,
     Rule.LOCAL_DRAINED: _emptied,
+    Rule.VERSION_OLD: (
+        "other hosts are starting workers of a newer version, so this host starts one only if jobs need it"
+    ),
     Rule.CAP_FACTORY: _cap_factory,
     Rule.CAP_SPACE: lambda check: describe_cap(
         check.target.space.status, check.claims_before, check.target.claim.size

@@ -28,6 +28,7 @@ REPORTED = frozenset(
         Rule.TARGET_BUG,
         Rule.HOST_VETO,
         Rule.HEALTH_FAILED,
+        Rule.VERSION_MISSED,
         Rule.ENGINE_AWAY,
         Rule.CVMFS_AWAY,
         Rule.CREDENTIALS_AWAY,

@@ -112,7 +112,9 @@ class PushSite:
         others = [one.name for one in self.hosts if one != options.config]
         return SimpleNamespace(
             own=Host(name=options.config.name, itself=True, is_trusted=True),
-            others=tuple(Host(name=name, ssh=name, is_trusted=True) for name in names or others),
+            others=tuple(
+                Host(name=name, ssh=name, is_trusted=True, is_named=bool(names)) for name in names or others
+            ),
             config=options.config,
         )
 

@@ -75,6 +75,9 @@ ROWS = st.builds(
     jobs=st.none() | st.builds(Jobs, done_per_minute=st.none() | COUNTS, oldest_seconds=st.none() | COUNTS),
     replaced=st.none() | st.builds(Replaced, streak=st.integers(0, 127), successor_works=st.booleans()),
     replaced_at=TIMES,
+    version=COUNTS,
+    runs_version=st.booleans(),
+    wants_trial=st.booleans(),
     rollout=st.builds(
         Rollout,
         outdated_serving=st.integers(0, 65535),
@@ -153,6 +156,7 @@ LONGEST = TargetRow(
     workers=Workers(*[1 << 40] * 7), replaced=Replaced(streak=1 << 40), replaced_at=0.0,
     jobs=Jobs(done_per_minute=1 << 40, failed_per_minute=1 << 40, failed_per_hour=1 << 40,
               oldest_seconds=1 << 40),
+    version=1 << 40, runs_version=True, wants_trial=True,
 )  # fmt: skip
 
 
@@ -316,7 +320,9 @@ def test_entries_and_evidence_are_packed_and_a_torn_rest_is_none():
 
 def _table_of_longest(count):
     row = FactoryRow(name="f" * 253, advertise="a" * 64, software_version="v" * 64, note="n" * 200)
-    row = structs.replace(row, shared=SharedSettings(1 << 40, bytes(20), bytes(20), bytes(20)))
+    row = structs.replace(
+        row, shared=SharedSettings(1 << 40, bytes(20), bytes(20), bytes(20), awaited=bytes(99))
+    )
     row = structs.replace(row, overflow_after_seconds=1 << 40, processors_in_reserve=1 << 40)
     table = Table(structs.replace(row, conditions=(RowCondition("c" * 8, "t" * 8, 2, -1e9),) * 99), 1, NOW)
     for number in range(count):
@@ -342,11 +348,11 @@ def test_the_longest_rows_of_the_longest_names_fit_into_datagrams():
 
 
 def test_a_row_without_use_is_sent_without_its_field():
-    row = structs.replace(LONGEST, use=None, running=NOT_COUNTED, rollout=Rollout(), workers=None)
+    row = structs.replace(LONGEST, use=None, running=NOT_COUNTED, rollout=Rollout(), workers=None, version=0)
     wire = codec.target_to_wire(structs.replace(row, jobs=None, replaced=None, replaced_at=None), 1, NOW)
     message = messages.Announce(0, 1, 1, urgent=False, factory=None, rows=[wire])
     (sent,) = msgspec.msgpack.decode(messages.encode(message))[5]
-    assert len(sent) == len(wire.__struct_fields__) - 7
+    assert len(sent) == len(wire.__struct_fields__) - 8
     assert messages.decode(messages.Type.ANN, messages.encode(message)) == message
 
 

@@ -7,6 +7,7 @@ import pytest
 from tests import wording
 from tests.unit.gossip.net import ring
 from vacnet.api.conditions import DRIFT_SECONDS, TargetProblem
+from vacnet.decide.versions import MissedPush, marks_of
 from vacnet.gossip.rows import FactoryRow, SharedSettings
 from vacnet.view import drift
 from vacnet.view.drift import Difference, Item, Patience
@@ -40,6 +41,17 @@ def test_a_host_is_behind_any_newer_push(mine, others, code):
     assert (found and found.problem.code) == code
     if found:
         wording.check(found.problem)
+
+
+def test_a_host_that_starts_no_workers_is_told_the_command_that_updates_it():
+    problem = drift.holds_back("wn02", MissedPush(7, "wn01"), ["a", "b", "c", "d", "e"])
+    wording.check(problem)
+
+
+def test_a_row_names_only_the_addressed_hosts_that_lack_the_push():
+    has_it, lacks_it = members([SharedSettings(2, b"2"), SharedSettings(1, b"1")])
+    named = ["unknown", has_it.name, lacks_it.name]
+    assert drift.awaited(2, named, [has_it, lacks_it]) == marks_of([lacks_it.name, "unknown"])
 
 
 def judge(*hosts):

@@ -71,6 +71,11 @@ class OwnRollout(msgspec.Struct):
     """When a plan last kept old workers."""
     has_run: bool | None = None
     """None until the revision changes."""
+    is_behind: bool = False
+    """Whether another host has a newer version."""
+    stands_by: bool = False
+    """Whether it is, and has nothing to replace either. Its machines are then no successors."""
+    is_awaited: bool = False
     not_made_until: float = -math.inf
     """A successor could not be created. That counts as a failure only until the next attempt."""
     _on_trial: dict[str, bool] = msgspec.field(default_factory=dict)
@@ -115,6 +120,12 @@ class OwnRollout(msgspec.Struct):
             self._passed, self._lasts_at = 0, math.inf
             self._failures = [one for one in self._failures if one.is_error]
 
+    def set_awaited(self, *, is_awaited: bool) -> None:
+        """A command needs a verdict, also on a new target and on one whose machines failed before."""
+        self.is_awaited = is_awaited
+        if is_awaited:
+            self.has_run, self._fails_anyway = bool(self.has_run), False
+
     def forget_failures(self, *, since: float = -math.inf) -> None:
         self._failures = [one for one in self._failures if one.at < since]
 
@@ -124,7 +135,7 @@ class OwnRollout(msgspec.Struct):
         return is_replaced and bool(self.revision) and machine.definition.revision not in {b"", self.revision}
 
     def _is_current(self, machine: OwnMachine) -> bool:
-        return bool(self.revision) and machine.definition.revision == self.revision
+        return bool(self.revision) and machine.definition.revision == self.revision and not self.stands_by
 
     def _is_on_trial(self, machine: OwnMachine, now: float) -> bool:
         """Return whether a machine is a successor that has yet to pass."""
@@ -138,7 +149,8 @@ class OwnRollout(msgspec.Struct):
         return Group.ON_TRIAL if self.is_active and self._is_on_trial(machine, now) else Group.CURRENT
 
     def is_replaceable(self, machine: OwnMachine, now: float) -> bool:
-        return self.group_of(machine, now) not in self.irreplaceable
+        group = self.group_of(machine, now)
+        return group not in self.irreplaceable and not (self.is_awaited and group is Group.ON_TRIAL)
 
     # --- room -------------------------------------------------------------------------------------------
 
@@ -251,7 +263,7 @@ class OwnRollout(msgspec.Struct):
             has_lasted=now >= self._lasts_at,
             can_vacate=self.can_vacate,
             stopped=self.is_stopped and failed > 0,
-            has_run=bool(self.has_run),
+            has_run=bool(self.has_run) and not self.is_behind,
             outdated_serving=sum(one.jobs > 0 for one in outdated),
             at_start=self.at_start.count(machines) if self.is_active else 0,
         )

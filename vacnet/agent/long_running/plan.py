@@ -104,7 +104,7 @@ def plan(census: Census, wanted: Wanted | None, limits: Limits, rollout: Replace
     irreplaceable = _irreplaceable(census, limits, rollout)
     wanted = wanted and _keeping_minimum(wanted, census, limits.minimum)
     missing = _slots_missing(census, wanted, limits, rollout, irreplaceable)
-    missing = max(missing, (limits.minimum - census.workers) * limits.slots_each)
+    missing = max(missing, max(limits.minimum - census.workers, rollout.lacks_trial) * limits.slots_each)
     leave, vacate, has_shrunk = over_cap(census, cap, rollout), NOBODY, False
     if wanted is not None and not leave:
         leave = surplus(census, wanted.most, rollout, irreplaceable, limits.minimum)

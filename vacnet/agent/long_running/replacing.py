@@ -13,6 +13,7 @@ from vacnet.agent.long_running.census import NOBODY, Size, census_of_host
 from vacnet.agent.long_running.own_part import rows_ahead
 from vacnet.agent.long_running.vacating import groups_to_vacate, lacks_only_room
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.versions import review_trial
 from vacnet.decide.demand import DemandKind
 from vacnet.decide.rollout import Replacement
 
@@ -35,7 +36,8 @@ class Replacing(msgspec.Struct):
         if target.demand.kind is DemandKind.UNANSWERED:  # workers most likely lack their broker too
             own.forget_failures(since=target.space.status.answered_at)
         self.due = own.review(target.local, self.now)
-        others = Replacement().plus([one.row.rollout for one in target.space.totals.rollouts.values()])
+        awaited = Replacement(is_awaited=review_trial(target, self.capacity.host.facts))
+        others = awaited.plus([one.row.rollout for one in target.space.totals.rollouts.values()])
         own.set_active(self.now, is_active=others.plus([own.row(target.local, self.now)]).is_active)
         before, sums = target.space.replacement, others.plus([own.row(target.local, self.now)])
         target.space.replacement, own.is_stopped = sums, sums.is_stopped

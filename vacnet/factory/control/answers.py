@@ -66,6 +66,7 @@ from vacnet.factory.queries.space_accounting import accounting_of, space_account
 from vacnet.factory.queries.space_history import Period
 from vacnet.factory.queries.space_rollout import RolloutQuery
 from vacnet.factory.queries.space_troubles import SpaceTroubles
+from vacnet.factory.revisions.trial_orders import TrialOrders
 from vacnet.factory.targets import TargetCatalog
 from vacnet.gossip.liveness import Liveness
 from vacnet.machines.manager import MachineManager
@@ -124,6 +125,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     remote: RemoteFactories
     troubles: SpaceTroubles
     rollouts: Callable[[], Sequence[HostRollout]]
+    trials: TrialOrders
     positions: Positions
     recorder: Recorder
     snapshots: Snapshots
@@ -353,10 +355,13 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         member = self.remote.find(factory)
         return await (self.why(target) if member.itself else self.remote.why(member, target))
 
-    async def rollout(self, target: str, waited_seconds: int) -> SpaceRollout:
+    async def rollout(self, target: str, waited_seconds: int, *, tries: bool) -> SpaceRollout:
         if target and target not in self.agent.scheduler.targets:
             raise RefusedError(HTTPStatus.NOT_FOUND, self.targets.why_missing(target))
-        return await RolloutQuery(self.agent, self.remote, self.rollouts, target, waited_seconds).answer()
+        trials = self.trials if tries else None
+        return await RolloutQuery(
+            self.agent, self.remote, self.rollouts, target, waited_seconds, trials
+        ).answer()
 
     async def space_history(self, period: Period, *, by_factory: bool) -> SpaceHistory:
         return await self.remote.history(self.record, period, by_factory=by_factory)

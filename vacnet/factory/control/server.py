@@ -186,10 +186,8 @@ class ControlServer:
             "/v1/machines/{machine}/factories": lambda request: answers.factories_with(
                 request.match_info["machine"]
             ),
-            "/v1/space/rollout": lambda request: answers.rollout("", _number(request, "waited", 0, 1 << 40)),
-            "/v1/targets/{target}/rollout": lambda request: answers.rollout(
-                request.match_info["target"], _number(request, "waited", 0, 1 << 40)
-            ),
+            "/v1/space/rollout": self._rollout,
+            "/v1/targets/{target}/rollout": self._rollout,
             "/v1/space/machines": lambda request: answers.space_machines(
                 _number(request, "ended", 0, ENDED_MAX)
             ),
@@ -204,6 +202,10 @@ class ControlServer:
                 by_factory=bool(_number(request, "factories", 0, 1)),
             ),
         }
+
+    async def _rollout(self, request: web.Request) -> msgspec.Struct:
+        waited, tries = _number(request, "waited", 0, 1 << 40), bool(_number(request, "try", 0, 1))
+        return await self._answers.rollout(request.match_info.get("target", ""), waited, tries=tries)
 
     def _posts(self) -> dict[str, JsonHandler]:
         orders = self._orders

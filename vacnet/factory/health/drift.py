@@ -28,7 +28,7 @@ from vacnet.gossip.constants import TARGETS_MAX
 from vacnet.gossip.rows import SharedSettings
 from vacnet.gossip.security import Key
 from vacnet.gossip.table import Member
-from vacnet.host.pushes import read_push
+from vacnet.host.pushes import Push, read_push
 from vacnet.view import drift
 from vacnet.view.drift import Digests, Item, Patience
 
@@ -71,13 +71,28 @@ class DriftWatch(msgspec.Struct):
 
     def _describe(self, *, has_read_files: bool) -> SharedSettings:
         push, key = read_push(self.config), self.agent.gossip.keys.sealing
-        shared = SharedSettings(push.generation, push.id.encode()[:8]) if push else SharedSettings(0, b"")
+        shared = self._of_push(push) if push else SharedSettings(0, b"")
         if key is not None and has_read_files:
             self._update_items(key)
             scope = drift.keyed(key, os.uname().machine.encode())[:4]
             shared = msgspec.structs.replace(shared, scope=scope, contents=drift.digest_of_all(self._digests))
         self.host.set_shared(shared)
         return shared
+
+    def _of_push(self, push: Push) -> SharedSettings:
+        others = self.agent.gossip.table.others() if push.hosts else ()
+        awaited = drift.awaited(push.generation, push.hosts, others)
+        return SharedSettings(
+            push.generation, push.id.encode()[:8], is_for_all=push.is_for_all, awaited=awaited
+        )
+
+    def _with_consequence(self, missed: drift.Difference) -> drift.Difference:
+        """Say which targets wait for the push."""
+        held = {name: push for name, one in self.agent.scheduler.targets.items() if (push := one.missed_push)}
+        if not held:
+            return missed
+        problem = drift.holds_back(self.agent.settings.factory, held[min(held)], sorted(held))
+        return msgspec.structs.replace(missed, problem=problem)
 
     def _update_items(self, key: Key) -> None:
         revisions, settings = self.images.revisions, self.images.revisions.settings()
@@ -100,7 +115,7 @@ class DriftWatch(msgspec.Struct):
         self._answers = {digest: self._answers[digest] for digest in wanted if digest in self._answers}
         await asyncio.gather(*(self._fetch(one, groups[one]) for one in wanted if one not in self._answers))
         alike = 1 + len(groups.get(mine.contents, ()))
-        missed = list(filter(None, (drift.missed_push(mine, others),)))
+        missed = [self._with_consequence(one) for one in (drift.missed_push(mine, others),) if one]
         differing = list(drift.other_contents(self._items, alike, groups, self._answers))
         now, is_compared = boot_seconds(), bool(groups) and len(self._answers) == len(wanted)
         problems = (

@@ -10,15 +10,18 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.versions import has_run
 from vacnet.agent.workers.flags import lacks_task_events
 from vacnet.api.conditions import Topic
 from vacnet.api.rollouts import HostRollout, SpaceRollout, TargetRollout
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.queries.ask_all import ASKED_AT_ONCE, ask_all
 from vacnet.factory.queries.remote import RemoteFactories
+from vacnet.factory.revisions.trial_orders import TrialOrders
 from vacnet.gossip import messages
 from vacnet.gossip.table import Member
 from vacnet.view.rollouts import is_too_old, names_of, out_of_reach, rollout_rows
@@ -37,6 +40,8 @@ class RolloutQuery(msgspec.Struct):
     own: Callable[[], Sequence[HostRollout]]
     target: str
     waited: float
+    trials: TrialOrders | None = None
+    """None if it only looks."""
     _answers: dict[str, dict[str, HostRollout]] = {}
     """By target and factory. Only of factories that have read their files since the change."""
     _unconfirmed: set[str] = set()
@@ -52,6 +57,9 @@ class RolloutQuery(msgspec.Struct):
             for name in names
             if self.target or self._is_involved(name, targets.get(name), now)
         ]
+        if self.trials is not None:
+            shown = self._with_trials(self.trials, shown, now, has_asked_all=not is_busy)
+            is_busy |= any(one.awaits_trial for one in shown)
         answers = (one for by_factory in self._answers.values() for one in by_factory.values())
         is_busy |= any(one.outdated or one.on_trial or one.is_vacated for one in answers)
         return SpaceRollout(
@@ -103,10 +111,39 @@ class RolloutQuery(msgspec.Struct):
                 self._unconfirmed.add(factory)
         return True
 
+    def _with_trials(
+        self, trials: TrialOrders, shown: Sequence[TargetRollout], now: float, *, has_asked_all: bool
+    ) -> list[TargetRollout]:
+        """Order trials of the targets whose new version would not run otherwise."""
+        targets, due, awaited = self.agent.scheduler.targets, [], set()
+        for one in (one for one in shown if one.name in targets and not one.has_run):
+            is_ordered = one.name in trials.ordered and (not has_asked_all or bool(self._unconfirmed))
+            if not (is_ordered or any(answer.may_try for answer in self._answers.get(one.name, {}).values())):
+                continue
+            if has_run(targets[one.name]):
+                if has_asked_all:  # the answers are about to say so too, or else the rows are old
+                    awaited.add(one.name)
+            elif not one.outdated:
+                due.append(targets[one.name])
+        awaited.update(one.name for one in due)
+        over = {one.name for one in shown}.difference(one.name for one in due)
+        given_up = trials.follow(due, over, self.agent.scheduler.space_free, now)
+        here = self.agent.settings.factory
+        return [
+            replace(one, problem=given_up[one.name], problem_on=here)
+            if one.name in given_up and not one.problem
+            else replace(one, awaits_trial=one.name in awaited)
+            for one in shown
+        ]
+
     def _is_involved(self, name: str, target: ScheduledTarget | None, now: float) -> bool:
+        answers = self._answers.get(name, {}).values()
+        if self.trials is not None:
+            is_untried = any(one.is_latest for one in answers) and not any(one.has_run for one in answers)
+            if name in self.trials.ordered or (is_untried and target and target.definition.is_long_running):
+                return True
         return (target is not None and _is_under_way(target, now)) or any(
-            one.problem or one.outdated or one.on_trial or self._is_recent(one)
-            for one in self._answers.get(name, {}).values()
+            one.problem or one.outdated or one.on_trial or self._is_recent(one) for one in answers
         )
 
     def _is_recent(self, answer: HostRollout) -> bool:

@@ -116,10 +116,18 @@ class TargetRevision(msgspec.Struct):
             self.revised_at = ended_at
         return Change(began_at, ended_at, causes)
 
+    @property
+    def contents(self) -> bytes:
+        """Stands for the revision without its restarts."""
+        return self.saved.options + self._changed_files
+
+    @property
+    def _changed_files(self) -> bytes:
+        return b"" if self.saved.files == self.saved.first_files else self.saved.files
+
     def _revision(self) -> bytes:
         saved = self.saved
-        files = b"" if saved.files == saved.first_files else saved.files
-        return self._keyed(msgspec.json.encode((saved.options, files, saved.restarts)))
+        return self._keyed(msgspec.json.encode((saved.options, self._changed_files, saved.restarts)))
 
     def _keyed(self, digest: bytes) -> bytes:
         return hashlib.blake2b(digest, digest_size=8, key=self.key).digest()

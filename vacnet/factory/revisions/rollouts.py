@@ -6,18 +6,22 @@ import asyncio
 import math
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from pathlib import Path
 
 import msgspec
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.constraints import StartCheck
 from vacnet.api.conditions import RECOVERY_SECONDS, TargetProblem, Topic
 from vacnet.api.rollouts import HostRollout
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import MACHINES_READ, describe_end
-from vacnet.factory.host import boot_seconds, tick
+from vacnet.factory.host import HostMonitor, boot_seconds, tick
 from vacnet.factory.revisions.images import Images
 from vacnet.factory.revisions.old_images import OldImages
+from vacnet.factory.revisions.trial_orders import TrialOrders, may_try
+from vacnet.factory.revisions.versions import Versions
 from vacnet.factory.revisions.watch import Revisions
 from vacnet.factory.targets import TargetCatalog
 from vacnet.machines.rows import read_outcome
@@ -41,7 +45,13 @@ class Rollouts(msgspec.Struct):
     images: Images
     agent: Callable[[], Agent]
     warnings: Warnings
+    versions: Versions
+    trials: TrialOrders
     _stops: dict[str, _Stop] = {}
+
+    async def load(self, config: Path) -> None:
+        await self.revisions.load()
+        await self.versions.load(config)
 
     async def run(self, catalog: TargetCatalog) -> None:
         old_images = OldImages(self.revisions.record, catalog, self.revisions.manager, self.images.drivers)
@@ -50,6 +60,8 @@ class Rollouts(msgspec.Struct):
             tasks.create_task(self.images.run())
             tasks.create_task(old_images.run())
             while True:
+                self.versions.review()
+                self.trials.expire(boot_seconds())
                 await self._check(boot_seconds())
                 await tick(CHECK_SECONDS)
 
@@ -59,6 +71,7 @@ class Rollouts(msgspec.Struct):
 
     def report(self) -> list[HostRollout]:
         """Return the state of each target."""
+        self.versions.review()  # a push may have come a moment ago
         now = boot_seconds()
         return [self._report(target, now) for target in self._targets()]
 
@@ -78,6 +91,8 @@ class Rollouts(msgspec.Struct):
             on_trial=row.on_trial,
             is_vacated=row.slots_vacated > 0,
             has_run=row.has_run,
+            is_latest=self.versions.is_latest(name),
+            may_try=may_try(StartCheck(target, self.agent().scheduler.capacity, now)),
             problem=self.images.failure(name) or stopped or no_room or self.revisions.problem(name),
         )
 
@@ -124,6 +139,15 @@ class Rollouts(msgspec.Struct):
         own = (row for row in ended if row.target == target.name and row.created_boot >= since)
         failed = [row for row in own if not read_outcome(row).stopped]
         return min(failed, key=lambda row: row.outcome_kind != Kind.ERROR, default=None)
+
+
+def new_rollouts(
+    images: Images, agent: Callable[[], Agent], warnings: Warnings, host: HostMonitor
+) -> Rollouts:
+    revisions = images.revisions
+    return Rollouts(
+        revisions, images, agent, warnings, Versions(revisions, host), TrialOrders(host.set_trials)
+    )
 
 
 def _no_room(target: ScheduledTarget, now: float) -> Problem | None:

@@ -61,6 +61,10 @@ class Destination:
         """Whether it has a `survey`."""
         self.is_new = False
         """Whether this push sets the host up, so that it has no earlier settings."""
+        self.is_named = False
+        """Whether the admin has named it."""
+        self.is_live = False
+        """Whether its factory is."""
         self.error: Failure | None = None
         """Why it takes no further part."""
         self.warnings: tuple[str, ...] = ()

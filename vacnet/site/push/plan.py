@@ -16,6 +16,7 @@ from vacnet.config.text import clean
 from vacnet.console.host_names import as_ranges
 from vacnet.console.model import summarize_names
 from vacnet.host.pushes import Push
+from vacnet.site.push.addressees import addressed, lacks_addressees
 from vacnet.site.push.contents import Contents
 from vacnet.site.push.destination import Destination, as_error, on_each
 from vacnet.site.push.far.compare import is_empty_settings
@@ -168,7 +169,7 @@ class Planner:
             own=self._own,
             others=self._others,
             tree=self._own.wanted.tree,
-            push=pushed.push,
+            push=pushed.push if goal is Goal.UNDO_EDIT else addressed(pushed.push, self._others),
             history=pushed.history,
             contents=tuple(sorted(set(trees).union(*(tree.contents() for tree in trees.values())))),
             due=self._due(pushed.push, hosts),
@@ -282,6 +283,8 @@ class Planner:
                 host.error = as_error(survey.obstacle)
             elif survey.differing or survey.is_interrupted or not survey.push or survey.push.id != push.id:
                 due.append(host)
+        if self._own not in due and lacks_addressees(self._own, self._others):
+            due.insert(0, self._own)
         return tuple(due)
 
 

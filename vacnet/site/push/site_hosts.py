@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
+from vacnet.gossip.liveness import Liveness
 from vacnet.site.hosts import Host, Site
 from vacnet.site.push.destination import Destination
 from vacnet.site.push.program import program
@@ -23,6 +24,8 @@ class SiteHosts:
         self._of = {
             host: Destination(host.name, partial(self._log_in, host)) for host in (site.own, *site.others)
         }
+        for host, destination in self._of.items():
+            destination.is_named, destination.is_live = host.is_named, host.state == Liveness.LIVE
         self.all = tuple(self._of.values())
         self.own, self.others = self.all[0], self.all[1:]
 

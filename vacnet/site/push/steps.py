@@ -72,9 +72,13 @@ class Steps:
             side_by_side(left, discard, "tidying up")
 
     def _concerns_own(self) -> bool:
-        """A push that no other host has taken stays an edit of this host, so that none is said to lack it."""
+        """A push that no other host has taken stays an edit of this host, so that none is said to lack it.
+
+        Hosts that are down must learn of it, though. The site's first push has yet to save their settings.
+        """
         plan = self._plan
         is_taken = not plan.others or any(host.error is None for host in plan.others)
+        is_taken |= plan.push.generation > 1 and not any(host.is_live for host in plan.others)
         return is_taken or bool(plan.own.survey.differing) or plan.own.survey.is_interrupted
 
     def _stage(self, host: Destination) -> None:

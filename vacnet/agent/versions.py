@@ -1,0 +1,92 @@
+"""What follows if another host has a newer version of a target, or if somebody waits for a version to run.
+
+A host that is *behind* keeps working, but its workers say nothing about the new version. Only if it has
+missed a push does it start none. `docs/development/decisions/versions.md` has the rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from vacnet.agent.demand_source import Situation
+from vacnet.decide import placement
+from vacnet.decide.host_order import Fitness
+from vacnet.decide.rollout import Replacement
+from vacnet.decide.versions import NO_VERSION, MissedPush, has_missed
+
+if TYPE_CHECKING:
+    from vacnet.agent.capacity import Capacity, ScheduledTarget
+    from vacnet.agent.host_facts import HostFacts
+    from vacnet.agent.members import CountedMembers
+    from vacnet.agent.readiness import Host
+
+
+def review_versions(targets: Iterable[ScheduledTarget], host: Host, members: CountedMembers) -> None:
+    """Note for which targets this host is behind, and which of them wait for a push that it has missed."""
+    missed = None
+    for target in targets:
+        own, includes = target.rollout, host.facts.versions.get(target.name, NO_VERSION).includes
+        own.is_behind = target.space.totals.maxima.version > includes
+        own.stands_by = own.is_behind and not (
+            own.vacancies or any(map(own.is_outdated, target.local.unfinished()))
+        )
+        target.missed_push = None
+        if own.is_behind:
+            missed = _missed_pushes(host, members) if missed is None else missed
+            if missed and _runs_elsewhere(target, includes):
+                target.missed_push = min(missed, key=lambda one: (-one.generation, one.factory))
+
+
+def _missed_pushes(host: Host, members: CountedMembers) -> list[MissedPush]:
+    if (own := host.facts.shared) is None:
+        return []
+    rows = (one.member.row for one in members.by_name.values() if one.live)
+    return [
+        MissedPush(row.shared.generation, row.name)
+        for row in rows
+        if row.shared and has_missed(host.settings.factory, own.generation, row.shared)
+    ]
+
+
+def _runs_elsewhere(target: ScheduledTarget, includes: int) -> bool:
+    """Return whether a live host can run a newer version, and its rollout has not stopped."""
+    rows = (one.row for one in target.space.others() if one.live)
+    is_offered = any(row.version > includes and row.runs_version for row in rows)
+    return is_offered and not target.space.replacement.is_stopped
+
+
+def runs_version(target: ScheduledTarget, capacity: Capacity) -> bool:
+    """Return whether this host can run its version of a target, at the latest when it has room."""
+    local = target.local
+    crashes = local.failed_last() and not target.rollout.has_run
+    is_fit = local.fitness is not Fitness.UNFIT and not crashes
+    return is_fit and placement.fits(target.definition, capacity.whole()) > 0
+
+
+def leaves_successors_to_others(target: ScheduledTarget) -> bool:
+    """Return whether this host is behind, and all that is missing are workers of the new version."""
+    space, sums = target.space, target.space.replacement
+    if not (target.rollout.stands_by and sums.is_active) or sums.is_stopped:
+        return False
+    if not target.definition.is_long_running:
+        return not target.demand.waiting
+    # Vacated room is for a successor, but jobs do not wait until a long job has ended there.
+    is_room_late = target.demand.waiting > 0 and sums.outdated > sums.outdated_serving
+    missing = space.source.plan(space.status, Replacement(), Situation()).slots_missing
+    return missing <= (0 if is_room_late else sums.slots_vacated)
+
+
+def has_run(target: ScheduledTarget) -> bool:
+    """Return whether a worker of the newest version has passed on a live host."""
+    own = target.rollout
+    others = (one.row.rollout.has_run for one in target.space.others() if one.live)
+    return bool(own.has_run and not own.is_behind) or any(others)
+
+
+def review_trial(target: ScheduledTarget, facts: HostFacts) -> bool:
+    """Return whether a `--wait` on any host needs a worker of the newest version, even without jobs."""
+    is_ordered = target.name in facts.trials or target.space.totals.maxima.wants_trial
+    is_awaited = is_ordered and target.definition.is_long_running and not has_run(target)
+    target.rollout.set_awaited(is_awaited=is_awaited)
+    return is_awaited

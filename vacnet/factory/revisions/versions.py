@@ -1,0 +1,100 @@
+"""Finds out which push last changed what each target runs, or whether it was edited since."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from vacnet.decide import versions
+from vacnet.decide.versions import Version
+from vacnet.factory.host import HostMonitor, boot_seconds
+from vacnet.factory.revisions.revision import TargetRevision
+from vacnet.factory.revisions.watch import Revisions
+from vacnet.host.pushes import read_push
+
+RECORD_KEY = "versions"
+LOAD_SECONDS = 5.0
+"""So long after a push, the factory has read the settings that it brought."""
+
+
+class _Pushed(msgspec.Struct, kw_only=True):
+    """A target as of the last push that its revision includes."""
+
+    push: str | None
+    generation: int
+    contents: bytes
+    changed_in: int = 0
+    edit: tuple[bytes, int] = (b"", 0)
+    """Its present contents, and how often it had been restarted when it got them."""
+
+
+class Versions(msgspec.Struct):
+    """The versions of the targets in the settings. A push does not change those of pipes."""
+
+    revisions: Revisions
+    host: HostMonitor
+    _config: Path = Path()
+    _targets: dict[str, _Pushed] = {}
+    _saved: str = ""
+    _push: str | None = None
+    _generation: int = 0
+    _loaded_at: float = -math.inf
+
+    async def load(self, config: Path) -> None:
+        self._config = config
+        saved = await self.revisions.record.text(RECORD_KEY)
+        with suppress(msgspec.DecodeError):  # there is none yet
+            self._targets, self._saved = msgspec.json.decode(saved, type=dict[str, _Pushed]), saved
+
+    def review(self) -> None:
+        """Follow pushes and revisions, and tell the agent."""
+        push, now = read_push(self._config), boot_seconds()
+        push_id, self._generation = (push.id, push.generation) if push else ("", 0)
+        if push_id != self._push:
+            self._push, self._loaded_at = push_id, now + LOAD_SECONDS
+        self.host.set_versions({name: self._follow(name, one, now) for name, one in self._revisions()})
+        remembered = self.revisions.restarts()
+        self._targets = {name: one for name, one in self._targets.items() if name in remembered}
+        if (text := msgspec.json.encode(self._targets).decode()) != self._saved:
+            self._saved = text
+            self.revisions.record.save_text(RECORD_KEY, text)
+
+    def is_latest(self, target: str) -> bool:
+        """Return whether the last push or a later edit has changed a target."""
+        version = self.host.facts.versions.get(target, versions.NO_VERSION)
+        return version.number >= max(1, 2 * self._generation)
+
+    def _revisions(self) -> Iterator[tuple[str, TargetRevision]]:
+        names = {target.name for target in self.revisions.settings().targets}
+        return ((name, one) for name, one in self.revisions.targets.items() if name in names)
+
+    def _follow(self, name: str, revision: TargetRevision, now: float) -> Version:
+        contents, restarts = revision.contents, revision.saved.restarts
+        one = self._targets[name] = self._targets.get(name) or self._new(contents, now)
+        if one.edit[0] != contents:
+            one.edit = contents, restarts
+        has_changed = contents != one.contents
+        if one.push == self._push:
+            # A restart reaches all hosts, and any of them may then supply the successors.
+            is_edited = has_changed and one.edit[1] == restarts
+            return (
+                versions.edited(one.generation)
+                if is_edited
+                else versions.pushed(one.changed_in, one.generation)
+            )
+        changed_in = self._generation if has_changed else one.changed_in
+        if revision.is_settled and revision.checked_at >= self._loaded_at:
+            one.push, one.generation = self._push, self._generation
+            one.contents, one.changed_in = contents, changed_in
+        return versions.pushed(changed_in, self._generation if has_changed else one.generation)
+
+    def _new(self, contents: bytes, now: float) -> _Pushed:
+        """The targets that a factory has at its very first start are no change."""
+        if not self._saved:
+            return _Pushed(push=self._push, generation=self._generation, contents=contents)
+        is_pushed = self._generation > 0 and now < self._loaded_at
+        return _Pushed(push=None if is_pushed else self._push, generation=self._generation, contents=b"")
