@@ -111,6 +111,9 @@ class Client:
         self.socket_path = Path(socket_path) if socket_path is not None else default_socket()
         self.timeout_seconds = timeout_seconds
 
+    def close(self) -> None:
+        """Do nothing, because each request has its own connection. A client through ssh ends its login."""
+
     def space(self) -> SpaceState:
         """Return the space as this factory sees it: factories, targets, warnings."""
         return self._get("/v1/space", SpaceState)
@@ -125,8 +128,7 @@ class Client:
 
     def space_machines(self, ended: int = 0) -> SpaceMachines:
         """Return the machines of all live factories, with the last `ended` ones of each."""
-        patient = Client(self.socket_path, max(self.timeout_seconds, SPACE_ANSWER_SECONDS))
-        return patient.ask(_with_query("/v1/space/machines", {"ended": ended}), None, SpaceMachines)
+        return self._patient().ask(_with_query("/v1/space/machines", {"ended": ended}), None, SpaceMachines)
 
     def factories_with(self, machine: str) -> FactoriesWith:
         """Return the other factories that have a machine with this name or id."""
@@ -213,8 +215,9 @@ class Client:
         While this is asked, the space tries a worker of each changed target, even if no job waits.
         """
         path = f"/v1/targets/{quote(target, safe='')}/rollout" if target else "/v1/space/rollout"
-        patient = Client(self.socket_path, max(self.timeout_seconds, SPACE_ANSWER_SECONDS))
-        return patient.ask(_with_query(path, {"waited": int(waited_seconds), "try": 1}), None, SpaceRollout)
+        return self._patient().ask(
+            _with_query(path, {"waited": int(waited_seconds), "try": 1}), None, SpaceRollout
+        )
 
     def log(
         self, machine: str, *, tail: int | None = None, since: int = 0, follow: bool = False
@@ -272,6 +275,11 @@ class Client:
     def recording(self, seconds: int = 0) -> Iterator[bytes]:
         """Yield a recording of the agent's events and effects, for `seconds` (0: endless)."""
         return self.fetch(_with_query("/v1/recording", {"seconds": seconds}), endless=True)
+
+    def _patient(self) -> Client:
+        """Return a client that waits while the factory asks all others."""
+        is_patient = self.timeout_seconds >= SPACE_ANSWER_SECONDS
+        return self if is_patient else Client(self.socket_path, SPACE_ANSWER_SECONDS)
 
     def _get(self, path: str, answer: type[_Answer], **query: int) -> _Answer:
         return self.ask(_with_query(path, query), None, answer)

@@ -73,6 +73,8 @@ class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
     """Whether its command runs Celery without `-E`, so that failed tasks may have gone unnoticed."""
     awaits_trial: bool = False
     """With `try=1`: whether a worker has yet to show that the new version runs."""
+    has_changed: bool = False
+    """Whether what the target runs has changed since the wait began, or just before."""
 
 
 class SpaceRollout(Response, frozen=True, kw_only=True):

@@ -108,8 +108,10 @@ def find_factory(wanted: Wanted) -> FactoryOptions:
 
 
 def _candidates(wanted: Wanted) -> Iterator[FactoryOptions]:
-    if wanted.socket and wanted.config:
-        yield FactoryOptions(socket=Path(wanted.socket), config=Path(wanted.config))
+    if wanted.config:
+        yield FactoryOptions(
+            socket=Path(wanted.socket) if wanted.socket else None, config=Path(wanted.config)
+        )
     yield FactoryOptions()
     directory, pattern = OTHER_CONFIGS
     yield from (FactoryOptions(config=config) for config in sorted(directory.glob(pattern)))

@@ -70,8 +70,22 @@ class Ownership(msgspec.Struct, frozen=True):
         return path.partition("/")[0] in FOLDERS and not is_ignored(path) and not self.is_own(path)
 
 
-def read_ownership(config: Path, own_files: Iterable[str] = (), own_folders: Iterable[str] = ()) -> Ownership:
-    """Read the settings in a directory; `own_files` and `own_folders` are what they named earlier."""
+def read_ownership(
+    config: Path,
+    own_files: Iterable[str] = (),
+    own_folders: Iterable[str] = (),
+    installed_in: Path | None = None,
+) -> Ownership:
+    """Read the settings in a directory; `own_files` and `own_folders` are what they named earlier.
+
+    The paths in a checkout's settings begin with the directory of the hosts, which is `installed_in`.
+    """
+
+    def inside(value: object) -> Iterator[str]:
+        if installed_in and isinstance(value, str) and Path(value).is_relative_to(installed_in):
+            value = str(config.absolute() / Path(value).relative_to(installed_in))
+        return _inside(config, value)
+
     credentials: list[object] = [*_x509_files(config)]
     own, shared, more = set(own_folders), set[str](), config / "conf.d"
     # A file that is disabled, such as NAME.local.toml.off, still says what is this host's own.
@@ -82,8 +96,8 @@ def read_ownership(config: Path, own_files: Iterable[str] = (), own_folders: Ite
             credentials += (section.get(option) for option in _OWN_FILE_OPTIONS)
         folders = own if path.parent == config or is_local(path.name) else shared
         for name, target in targets:
-            folders.update((f"files/{name}", *_inside(config, target.get("files_directory"))))
-    files = frozenset(own_files).union(*(_inside(config, one) for one in credentials))
+            folders.update((f"files/{name}", *inside(target.get("files_directory"))))
+    files = frozenset(own_files).union(*map(inside, credentials))
     return Ownership(files, frozenset(own), frozenset(one for folder in shared for one in lineage(folder)))
 
 

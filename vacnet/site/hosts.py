@@ -21,12 +21,9 @@ from vacnet.config.peers_file import Peer
 from vacnet.config.text import clean, parse_address, parse_ip
 from vacnet.console.status_line import WaitingLine
 from vacnet.gossip.liveness import Liveness
-from vacnet.paths import exists
 from vacnet.site.ranges import expand
-from vacnet.site.ssh.names import HOST, addresses_of, host_for, name_for_secrets
+from vacnet.site.ssh.names import HOST, addresses_of, host_for, look_up, name_for_secrets
 
-CONFIRMED = "confirmed-hosts"
-"""A file beside the settings."""
 LOOKUPS_AT_ONCE = 16
 
 
@@ -36,7 +33,7 @@ class Host(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     """For people: the factory's name or, if it was never heard from, what the admin wrote."""
     ssh: str = ""
-    """The name for ssh; empty for this host's own factory."""
+    """The name for ssh; empty for a factory on this computer."""
     itself: bool = False
     state: str = Liveness.UNKNOWN.value
     factory: str = ""
@@ -70,6 +67,19 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     """The hosts that are not among `others`, because `excluded` has their names."""
     peers: tuple[Peer, ...]
     listens: tuple[tuple[str, int], ...]
+    confirmed: frozenset[str] = frozenset()
+    """The names in `confirmed-hosts`."""
+    ssh_options: tuple[str, ...] = ()
+
+    @property
+    def is_own_chosen(self) -> bool:
+        """False if the admin has named only other hosts."""
+        return self.own.is_named or not any(host.is_named for host in self.others)
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether the command runs outside the site, so that `own` and `config` are reached through ssh."""
+        return bool(self.own.ssh)
 
 
 def choose_hosts(site: Site, answer: Peers | None, names: Sequence[str]) -> Site:
@@ -82,12 +92,10 @@ def choose_hosts(site: Site, answer: Peers | None, names: Sequence[str]) -> Site
     known = [one for one in known if one.name not in site.shut_out]
     chosen = [(one, "") for one in known]
     if names:
-        chosen = list(
-            {
-                host.name: (host, name) for name in expand(names) if (host := _named(name, known, site))
-            }.values()
-        )
-    trusted = _confirmed(site.config) | {peer.host for peer in site.peers}
+        named = [(_named(name, known, site), name) for name in expand(names)]
+        chosen = list({host.name: (host, name) for host, name in named if host}.values())
+        site = replace(site, own=replace(site.own, is_named=any(host is None for host, _ in named)))
+    trusted = {*site.confirmed} | {peer.host for peer in site.peers}
     beside: dict[str, list[Host]] = {}
     for one in known:
         beside.setdefault(one.address, []).append(one)
@@ -151,7 +159,8 @@ def _is_own(peer: Peer, site: Site) -> bool:
     if not bound or peer.host == site.own.name:
         return bool(bound)
     is_on_all = any((found := parse_ip(address)) and found.is_unspecified for address in bound)
-    return any(one in bound or (is_on_all and _is_local(one)) for one in addresses_of(peer.host))
+    is_there = look_up(site.own.ssh).addresses.__contains__ if site.is_remote else _is_local
+    return any(one in bound or (is_on_all and is_there(one)) for one in addresses_of(peer.host))
 
 
 def _is_local(address: str) -> bool:
@@ -169,6 +178,7 @@ def _named(name: str, known: Sequence[Host], site: Site) -> Host | None:
     def names_of(host: Host) -> set[str]:
         return {
             host.name.lower(),
+            *filter(None, [host.ssh.lower()]),
             *((host.peer.name_as_written.lower(), host.peer.host) if host.peer else ()),
         }
 
@@ -215,7 +225,5 @@ def _with_ssh_name(host: Host, typed: str, beside: Sequence[Host], trusted: set[
     return replace(host, ssh=ssh, is_trusted=ssh in trusted)
 
 
-def _confirmed(config: Path) -> set[str]:
-    path = config / CONFIRMED
-    lines = path.read_text(encoding="utf-8", errors="replace").splitlines() if exists(path) else []
-    return {word for line in lines for word in line.partition("#")[0].split()}
+def confirmed_in(text: str) -> frozenset[str]:
+    return frozenset(word for line in text.splitlines() for word in line.partition("#")[0].split())

@@ -6,15 +6,14 @@ import re
 import stat
 from contextlib import closing, contextmanager
 from pathlib import Path
-from types import SimpleNamespace
 
 from tests import wording
-from vacnet.api.client import ClientError
+from vacnet.api.client import Client, ClientError
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.push import run
+from vacnet.cli.push import course, run
 from vacnet.exits import Exit
 from vacnet.host.pushes import read_push
-from vacnet.site.hosts import Host
+from vacnet.site.hosts import Host, Site
 from vacnet.site.push import site_hosts
 from vacnet.site.push import steps as push_steps
 from vacnet.site.push.contents import Contents
@@ -97,25 +96,31 @@ class PushSite:
         self.down: set[Path] = set()
         self.before_request = lambda _name, _request: None
         self.logins = 0
+        self.client = Client("/nonexistent/control.sock")
         for config in self.hosts:
             write(config / "vacnet.toml", MAIN.format(config=config, name=config.name))
             write(config / "space.key", f"member {bytes(range(32)).hex()}\n", 0o600)
             set_version(config, 1)
-        monkeypatch.setattr(run, "find_site", self._find_site)
+        monkeypatch.setattr(course, "find_site", self._find_site)
         monkeypatch.setattr(run, "host_problems", lambda _loaded: ())  # it would try ports and engines
         monkeypatch.setattr(site_hosts, "log_in", self._log_in)
         if not checks_starts:  # it takes a second on each host
             monkeypatch.setattr(push_steps, "is_checked", lambda _plan: False)
         monkeypatch.setenv("SUDO_USER", "alice")
 
-    def _find_site(self, names, options):
+    def _find_site(self, names, options, _via=None):
         others = [one.name for one in self.hosts if one != options.config]
-        return SimpleNamespace(
-            own=Host(name=options.config.name, itself=True, is_trusted=True),
+        return Site(
+            own=Host(name=options.config.name, itself=True, is_trusted=True, state="live"),
             others=tuple(
                 Host(name=name, ssh=name, is_trusted=True, is_named=bool(names)) for name in names or others
             ),
             config=options.config,
+            client=self.client,
+            is_cloud=False,
+            excluded=frozenset(),
+            peers=(),
+            listens=(),
         )
 
     def _log_in(self, _site, host, _program, **_):

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from vacnet.api.client import ClientError
 from vacnet.cli import output
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.edit_file import edit
@@ -19,17 +20,25 @@ from vacnet.exits import Exit
 from vacnet.host.load_config import existing_config, read_peers_file
 from vacnet.paths import exists, is_dir
 from vacnet.quantities import plural
-from vacnet.site.hosts import CONFIRMED, Host, Site, choose_hosts
-from vacnet.site.ssh.far_end import MAIN_FILE, USUAL, Factory
+from vacnet.site.hosts import Host, Site, choose_hosts, confirmed_in
+from vacnet.site.ssh.far_end import CONFIRMED, MAIN_FILE, USUAL, Factory
+from vacnet.site.via import site_via
 
 HEADER = "# Hosts outside the peer list that may get this site's secrets through ssh, one on each line.\n"
 
 
-def find_site(names: Sequence[str], options: FactoryOptions) -> Site:
-    """Return the members of the space and the peer list, or those of them and other hosts that are named."""
-    site = _own_site(options)
+def find_site(names: Sequence[str], options: FactoryOptions, via: str | None = None) -> Site:
+    """Return the members of the space and the peer list, or those of them and other hosts that are named.
+
+    With `via`, that host takes the place of this one.
+    """
+    site = _own_site(options) if via is None else site_via(via, (options.config or USUAL).absolute())
     without = "using only the hosts in the peer list and on the command line"
-    answer = output.ask_if_running(lambda client: client.peers(), options, without)
+    try:
+        answer = site.client.peers()
+    except ClientError as error:
+        output.print_message(f"vacnet: {without}: {error}")
+        answer = None
     return choose_hosts(site, answer, names)
 
 
@@ -44,12 +53,11 @@ def _own_site(options: FactoryOptions) -> Site:
             "hosts.no-directory", text, "use --config with the directory that contains vacnet.toml"
         )
     own = Factory(config)
-    peers, problems = read_peers_file(config / str(own.value("space", "peers_file") or "peers.toml"))
+    peers, problems = read_peers_file(own.peers_file)
     for problem in problems:
         if problem.fatal:
             raise CommandError(problem.code, str(problem), "nothing was changed", exit_code=Exit.BAD_SETTINGS)
         output.print_message(f"vacnet: {problem}")
-    listens = map(parse_address, own.texts("space", "listen") or ["0.0.0.0"])  # noqa: S104 (the default)
     return Site(
         own=Host(name=own.name, itself=True, is_trusted=True),
         config=config,
@@ -57,7 +65,8 @@ def _own_site(options: FactoryOptions) -> Site:
         is_cloud=bool(own.value("runtimes", "openstack", "cloud")),
         excluded=frozenset(own.excluded()),
         peers=peers,
-        listens=tuple(filter(None, listens)),
+        listens=tuple(filter(None, map(parse_address, own.listens()))),
+        confirmed=confirmed_in(own.confirmed()),
     )
 
 
@@ -81,14 +90,20 @@ def confirm(site: Site) -> Site:
     )
     for one in doubtful:
         output.print_message(f"  {one.name}: ssh {one.ssh}")
-    if not ask("Trust these hosts with this site's secrets, now and in the future?"):
+    when = "for this push" if site.is_remote else "now and in the future"
+    if not ask(f"Trust these hosts with this site's secrets, {when}?"):
         return site
-    lines = "".join(f"{name}\n" for name in dict.fromkeys(one.ssh for one in doubtful))
+    if not site.is_remote:
+        _save_confirmed(site, doubtful)
+    return replace(site, others=tuple(replace(one, is_trusted=bool(one.ssh)) for one in site.others))
+
+
+def _save_confirmed(site: Site, hosts: Sequence[Host]) -> None:
+    lines = "".join(f"{name}\n" for name in dict.fromkeys(one.ssh for one in hosts))
     try:
         edit(site.config / CONFIRMED, lambda text: f"{text.rstrip()}\n{lines}", lambda: HEADER)
     except OSError as error:
         output.print_message(f"vacnet: your answer could not be saved: {error.filename}: {error.strerror}")
-    return replace(site, others=tuple(replace(one, is_trusted=bool(one.ssh)) for one in site.others))
 
 
 def ask(question: str) -> bool:

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, FactoryOptions
-from vacnet.command_errors import UsageError
-from vacnet.exits import Exit
 
 
 def push(
     *hosts: Annotated[str, FACTORY],
+    checkout: Annotated[Path | None, Parameter(name="--from")] = None,
+    via: str | None = None,
     yes: bool = False,
     dry_run: bool = False,
     undo: bool = False,
@@ -25,6 +23,7 @@ def push(
     allow_unstartable: bool = False,
     package: Path | None = None,
     wait: bool = False,
+    undo_on_failure: bool = False,
     timeout: Annotated[float | None, Parameter(validator=Number(gte=0))] = None,
     options: FactoryOptions = LOCAL,
 ) -> int:
@@ -43,8 +42,12 @@ def push(
 
     Example: vacnet config push --undo
 
+    Example: vacnet config push --from . --via vac01 --yes --undo-on-failure
+
     Args:
         hosts: Hosts to deploy to, given as factory names or ranges; default: all hosts.
+        checkout: Deploy the conf.d and files in this directory, such as a git checkout.
+        via: Work from outside the site, and get the list of hosts and the progress from this host.
         yes: Do not ask for confirmation.
         dry_run: Show the changes and have the hosts check them, but do not apply them.
         undo: Roll back the last push on all hosts or, if this host was edited since, only that edit.
@@ -53,18 +56,12 @@ def push(
         allow_unstartable: Push even if no host could start a target that the push changes.
         package: Install this deb or rpm on new hosts in the peer list, and on hosts with an older release.
         wait: Wait until the outdated workers have been replaced, and fail if the new workers fail.
+        undo_on_failure: Wait, and if the new workers fail, roll back to the last push that did not fail.
         timeout: Stop waiting after this many seconds.
         options: Whom to ask and how to print.
     """
-    if timeout is not None and not wait:
-        raise UsageError("usage.needs-option", "--timeout needs --wait")
-    if to is not None and not undo:
-        raise UsageError("usage.needs-option", "--to needs --undo")
-    if undo and package:
-        raise UsageError("usage.conflict", "use --undo or --package, not both")
-    if dry_run and wait:
-        raise UsageError("usage.conflict", "use --dry-run or --wait, not both")
-    from vacnet.cli.push.run import Choices, push_to_site  # late: no other `config` command needs it
+    from vacnet.cli.push.course import run  # late: no other `config` command needs it
+    from vacnet.cli.push.run import Choices
     from vacnet.site.push.unstartable import StartRule  # late: likewise
 
     rule = StartRule(allows_unstartable=allow_unstartable, names_hosts=bool(hosts))
@@ -77,18 +74,9 @@ def push(
         start_rule=rule,
         package=package,
         json=options.json,
+        checkout=checkout,
+        wait=wait or undo_on_failure,
+        undo_on_failure=undo_on_failure,
+        timeout=timeout,
     )
-    done = push_to_site(hosts, choices, options)
-    if wait and (done.has_switched or done.exit_code == Exit.OK):
-        text = _wait(options, timeout)
-        done.check_still_in_force()  # an undo also leaves no worker outdated
-        print(text, file=sys.stderr if options.json else sys.stdout)
-    return done.exit_code
-
-
-def _wait(options: FactoryOptions, timeout: float | None) -> str:
-    from vacnet.cli.rollout import wait_for_rollout  # late: only --wait needs them
-    from vacnet.console.rollouts import finished
-
-    sys.stdout.flush()
-    return finished(wait_for_rollout(output.client_for(options), timeout=timeout))
+    return run(hosts, via, choices, options)

@@ -22,7 +22,7 @@ from vacnet.site.push.contents import Contents
 from vacnet.site.push.destination import Destination
 from vacnet.site.push.far.compare import SETTINGS_FILE
 from vacnet.site.push.far.messages import CANNOT_START, Entry, digest_of
-from vacnet.site.push.plan import Goal, Plan, describe
+from vacnet.site.push.plan import Goal, Plan, describe, last_good
 from vacnet.site.push.steps import keeps_old
 
 LINES_MAX = 40
@@ -63,6 +63,8 @@ class PushResult(msgspec.Struct, frozen=True, kw_only=True):
     """The number of this push. It increases with each push and each undo at the site."""
     hosts: tuple[HostPushed, ...]
     """The result for each host, starting with this host."""
+    rolled_back_to: int | None = None
+    """The push whose settings `--undo-on-failure` has restored; `null` if there was no rollback."""
 
 
 def names_of(hosts: Iterable[Destination]) -> str:
@@ -84,23 +86,28 @@ def _change(old: Entry | None, new: Entry | None) -> Change:
 # --- the plan ---------------------------------------------------------------------------------------
 
 
-def _settings_of(number: int) -> str:
+def settings_of(number: int) -> str:
     return f"the settings of push {number}" if number else "the settings from before the first push"
 
 
 def _undo_lines(plan: Plan) -> Iterator[str]:
     if plan.back_to is None:
-        yield f"This host was edited after {describe(plan.push)}. Reverting that edit on this host only."
+        host, there = ("This host", "this host") if plan.is_own_source else (plan.own.name, "that host")
+        yield f"{host} was edited after {describe(plan.push)}. Reverting that edit on {there} only."
         if not plan.push.is_undo and len(plan.history.versions) > 1:
             yield "To roll back that push on all hosts, run --undo again afterwards."
         return
     if plan.goal is Goal.FINISH_UNDO:
-        yield f"Repeating {describe(plan.push)}, which rolled back to {_settings_of(plan.back_to)}."
+        yield f"Repeating {describe(plan.push)}, which rolled back to {settings_of(plan.back_to)}."
         if further := plan.history.versions[1:]:
             yield f"To roll back further, use --undo --to {further[0].number}."
     else:
         last = max(filter(None, (host.survey.push for host in plan.due)), key=lambda push: push.generation)
-        yield f"Rolling back from {describe(last)} to {_settings_of(plan.back_to)}."
+        yield f"Rolling back from {describe(last)} to {settings_of(plan.back_to)}."
+    if plan.history.versions[0].has_failed:
+        good = last_good(plan.history.versions)
+        better = f" The last push that did not fail is restored by --undo --to {good.number}." if good else ""
+        yield f"Warning: the rollout of push {plan.back_to} failed too.{better}"
     if plan.behind:
         yield f"Skipped, because their settings are even older: {names_of(plan.behind)}"
 
@@ -120,7 +127,9 @@ def plan_lines(plan: Plan, contents: Contents) -> Iterator[str]:
             f"Files that exist only on {names_of(group)}, and are kept: "
             f"{summarize_names(group[0].survey.unshared)}"
         )
-    if plan.goal is Goal.PUSH and plan.due and plan.own.survey.own:
+    if not plan.is_own_source and plan.due and (kept := plan.history.versions[0].kept):
+        yield f"Files that are not in the checkout, and are kept: {summarize_names(kept)}"
+    if plan.goal is Goal.PUSH and plan.is_own_source and plan.due and plan.own.survey.own:
         yield f"Files that are local to this host, and are not sent: {summarize_names(plan.own.survey.own)}"
 
 
@@ -145,6 +154,8 @@ def _file_lines(plan: Plan, host: Destination, contents: Contents) -> Iterator[s
 def _attributes(old: Entry | None, new: Entry | None) -> Iterator[str]:
     if new and new.kind == "link" and (old is None or old.content != new.content):
         yield f"a link to {clean(new.content)}"
+    elif old is None and new and not new.mode & stat.S_IROTH:
+        yield f"mode {new.mode:03o}"
     elif old and new and old.kind != new.kind:
         yield f"now a {new.kind}"
     elif old and new and old.mode != new.mode:

@@ -4,27 +4,33 @@ from __future__ import annotations
 
 import getpass
 import os
+import socket
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from pathlib import Path
 
 import msgspec
 
 from vacnet.cli import output
-from vacnet.cli.app import FactoryOptions
 from vacnet.cli.checks.settings import host_problems
-from vacnet.cli.hosts.site import ask, confirm, find_site, ssh_lines
+from vacnet.cli.hosts.site import ask, ssh_lines
 from vacnet.cli.push import report
 from vacnet.command_errors import CommandError, UsageError
 from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
+from vacnet.gossip.liveness import Liveness
 from vacnet.host.load_config import load_config
-from vacnet.host.pushes import read_push
+from vacnet.host.pushes import Push
+from vacnet.host.shared_files import FOLDERS
+from vacnet.problems import Problem
 from vacnet.quantities import plural
-from vacnet.site.hosts import Host
+from vacnet.site.hosts import Host, Site
+from vacnet.site.push.checkout import Checkout
+from vacnet.site.push.checkout_plan import CheckoutPlanner, most_recent
 from vacnet.site.push.contents import Contents
-from vacnet.site.push.plan import Goal, Plan, Planner, describe
+from vacnet.site.push.far.switch import why_not_replaceable
+from vacnet.site.push.plan import Goal, Plan, Planner, check_not_replaced
 from vacnet.site.push.site_hosts import SiteHosts
 from vacnet.site.push.steps import Steps
 from vacnet.site.push.unstartable import StartRule
@@ -44,33 +50,58 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True):
     start_rule: StartRule
     package: Path | None
     json: bool
+    checkout: Path | None
+    wait: bool
+    undo_on_failure: bool
+    timeout: float | None
 
 
 class Done(msgspec.Struct, frozen=True):
     """What a push has left for `--wait`."""
 
     exit_code: int
-    has_switched: bool
-    """Whether any host has."""
-    config: Path
-    push_id: str
+    site: Site
+    plan: Plan
+    hosts: SiteHosts
+    """They log in again when they are asked."""
 
-    def check_still_in_force(self) -> None:
-        """Raise CommandError if this host has got another push or an undo since."""
-        if (now := read_push(self.config)) and now.id != self.push_id:
-            text = f"these settings are no longer active, because {describe(now)} has replaced them"
-            raise CommandError("push.replaced", text)
+    @property
+    def has_switched(self) -> bool:
+        """Whether any host has."""
+        return any(host.has_switched for host in self.hosts.all)
 
 
-def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions) -> Done:
-    site = find_site(names, options)
-    if not choices.undo:
-        _check_here(site.config)
-    site = site if choices.dry_run else confirm(site)
+def check_before_push(site: Site, choices: Choices) -> None:
+    """Raise CommandError for what is known to go wrong, before any host is changed."""
+    if choices.wait and site.own.state != Liveness.LIVE:
+        where = f"on {site.own.name}" if site.is_remote else "on this host"
+        text = f"nothing was changed, because --wait needs a factory {where}, and none responds"
+        remedy = "start the factory, or push through a host that runs one with --from DIRECTORY --via HOST"
+        raise CommandError("push.no-factory", text, remedy, exit_code=Exit.NO_DAEMON)
+    if choices.undo or choices.checkout:
+        return
+    _check_here(site.config)
+    for problem in _why_no_undo(site.config):
+        text = f"{problem.text}, so this push cannot be rolled back"
+        remedy = f"{problem.remedy}; to push from a checkout, use --from"
+        if choices.undo_on_failure:
+            raise CommandError(problem.code, text, remedy)
+        output.print_message(f"warning: {Problem(problem.code, text, remedy)}")
+
+
+def _why_no_undo(config: Path) -> list[Problem]:
+    with suppress(PermissionError):  # only sudo may look
+        return list(filter(None, (why_not_replaceable(config, folder) for folder in FOLDERS)))
+    return []
+
+
+def push_to_site(site: Site, choices: Choices, replaces: Push | None = None) -> Done:
+    """Push or undo. With `replaces`, do nothing if the hosts have got another push after that one."""
     say = _printer(to_stderr=choices.json)
     with closing(SiteHosts(site)) as hosts, closing(Contents()) as contents:
-        planner = Planner(hosts.own, hosts.others, contents, _author(site.own.name), force=choices.force)
-        plan = planner.plan(undo=choices.undo, to=choices.to)
+        planner, plan = _plan(site, hosts, contents, choices)
+        if replaces:
+            check_not_replaced(replaces, plan.own.survey.push)
         installs = [] if choices.undo else hosts.plan_installs(choices.package)
         say(ssh_lines(site))
         say((*report.plan_lines(plan, contents), *installs, *report.failure_lines(plan.others)))
@@ -92,10 +123,22 @@ def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions
         output.print_message(
             f"vacnet: your shell's current directory was replaced by the push; run `cd {directory}`"
         )
-    if choices.json:
-        output.print_json(report.result(plan))
-    code = _exit_code(plan, was_stopped=not may_go_on)
-    return Done(code, any(host.has_switched for host in hosts.all), site.config, plan.push.id)
+    return Done(_exit_code(plan, was_stopped=not may_go_on), site, plan, hosts)
+
+
+def _plan(site: Site, hosts: SiteHosts, contents: Contents, choices: Choices) -> tuple[Planner, Plan]:
+    author = _author(socket.gethostname() if site.is_remote else site.own.name)
+    if choices.checkout is None and not site.is_remote:
+        planner = Planner(hosts.own, hosts.others, contents, author, force=choices.force)
+        return planner, planner.plan(undo=choices.undo, to=choices.to)
+    checkout = (
+        Checkout(choices.checkout, site.config, contents) if choices.checkout and not choices.undo else None
+    )
+    chosen = hosts.all if site.is_own_chosen else hosts.others
+    own = most_recent(chosen)
+    others = [host for host in chosen if host is not own]
+    planner = CheckoutPlanner(own, others, contents, author, force=choices.force)
+    return planner, planner.plan_checkout(checkout) if checkout else planner.plan(undo=True, to=choices.to)
 
 
 def carry_out(plan: Plan, contents: Contents, rule: StartRule, *, dry_run: bool = False) -> bool:

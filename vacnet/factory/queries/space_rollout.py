@@ -146,8 +146,8 @@ class RolloutQuery(msgspec.Struct):
             one.problem or one.outdated or one.on_trial or self._is_recent(one) for one in answers
         )
 
-    def _is_recent(self, answer: HostRollout) -> bool:
-        return answer.revised_ago is not None and answer.revised_ago <= self.waited + RECENT_SECONDS
+    def _is_recent(self, answer: HostRollout, seconds: float = RECENT_SECONDS) -> bool:
+        return answer.revised_ago is not None and answer.revised_ago <= self.waited + seconds
 
     def _sum_up(
         self, name: str, target: ScheduledTarget | None, unreached: Sequence[Member], now: float
@@ -162,6 +162,7 @@ class RolloutQuery(msgspec.Struct):
             outdated=max(sum(one.outdated for one in rows) for rows in counts),
             on_trial=max(sum(one.on_trial for one in rows) for rows in counts),
             has_run=any(one.has_run for one in answers.values()),
+            has_changed=any(self._is_recent(one, 2 * NOTICE_SECONDS) for one in answers.values()),
             problem=answers[troubled].problem if troubled else None,
             problem_on=troubled,
             lacks_task_events=target is not None and lacks_task_events(target.definition.command),

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
+from pathlib import Path
 
 from vacnet.command_errors import CommandError
 from vacnet.config.text import clean
@@ -41,6 +42,16 @@ class Contents:
                 self._sources.setdefault(entry.content, (host, path))
         self._trees[digest := digest_of(tree)] = tree
         return digest
+
+    def add_file(self, path: Path) -> str:
+        """Copy a file of this computer, and return its digest."""
+        found, start = hashlib.sha256(), self._file.tell()
+        with path.open("rb") as file:
+            while piece := file.read(PIECE_BYTES):
+                found.update(piece)
+                self._append(piece)
+        self._spans[found.hexdigest()] = start, self._file.tell()
+        return found.hexdigest()
 
     def stored_tree(self, digest: str, host: Destination) -> Tree:
         """Return a tree from the history of a host, which has copies of its files too."""

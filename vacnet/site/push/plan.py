@@ -16,6 +16,7 @@ from vacnet.config.text import clean
 from vacnet.console.host_names import as_ranges
 from vacnet.console.model import summarize_names
 from vacnet.host.pushes import Push
+from vacnet.host.shared_files import lineage
 from vacnet.site.push.addressees import addressed, lacks_addressees
 from vacnet.site.push.contents import Contents
 from vacnet.site.push.destination import Destination, as_error, on_each
@@ -75,10 +76,14 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The hosts that an undo leaves alone, because it would move them forward."""
     overwritten: tuple[Pushed, ...] = ()
     """Newer pushes that --force replaces."""
+    is_own_source: bool = True
+    """Whether the admin edits the settings on the own host, and not in a checkout."""
 
 
 class Planner:
     """Compares the hosts with this one."""
+
+    is_own_source = True
 
     def __init__(
         self, own: Destination, others: Sequence[Destination], contents: Contents, author: str, *, force: bool
@@ -92,17 +97,20 @@ class Planner:
         Raises:
             CommandError: no host may switch.
         """
-        own, shared = self._own, self._own.ask(Share())
-        if shared.tree is None:
-            raise own.bad_answer()
-        self._contents.add_tree(shared.tree, own)
+        present, history = self._share()
         if not undo:
-            return self._plan_push(shared.tree, shared.history)
-        if shared.history is None:
+            return self._plan_push(present, history)
+        if history is None:
             raise CommandError(
                 "push.no-undo", "this host has not made or received a push, so there is nothing to roll back"
             )
-        return self._plan_undo(shared.tree, shared.history, to)
+        return self._plan_undo(present, history, to)
+
+    def _share(self) -> tuple[Tree, History | None]:
+        if (shared := self._own.ask(Share())).tree is None:
+            raise self._own.bad_answer()
+        self._contents.add_tree(shared.tree, self._own)
+        return shared.tree, shared.history
 
     def admit(self, plan: Plan, hosts: Sequence[Destination]) -> Plan:
         """Return the plan with hosts that have been set up since it was made."""
@@ -124,8 +132,8 @@ class Planner:
                 "run `vacnet config push` on {} to update this host, or use --force to overwrite that push "
                 "on all hosts"
             )
-            raise _refusal(newer, remedy)
-        pushed = _existing(tree, base, unknown) or self._new_push(tree, base, unknown)
+            raise refusal(newer, remedy)
+        pushed = existing_push(tree, base, unknown) or self._new_push(tree, base, unknown)
         self._compare_unpushed(tree, pushed)
         plan = self._plan(Goal.PUSH, pushed, self._reached())
         return replace(plan, overwritten=newer)
@@ -140,7 +148,8 @@ class Planner:
             raise own.bad_answer()
         if to is not None or not (survey.differing or survey.push.is_undo):
             version = _earlier_version(history, to)
-        self._survey(Compare(tree := self._restorable(version, present), discarded))
+        tree, kept = _with_kept(self._restorable(version, present), present, history.versions[0].kept)
+        self._survey(Compare(tree, discarded))
         base, unknown, newer = self._relate(tree, present)
         # A push that was killed may have brought this host's edit to others.
         is_pushed = any(one.history.tree == digest_of(present) for one in self._pushes())
@@ -148,12 +157,12 @@ class Planner:
             plan = self._plan(Goal.UNDO_EDIT, Pushed(survey.push, history, own), ())
             return replace(plan, others=())
         if newer:
-            raise _refusal(newer, "run this command on {}")
+            raise refusal(newer, "run this command on {}")
         versions = (
-            Version(version.number, self._contents.add_tree(tree, own)),
+            replace(version, tree=self._contents.add_tree(tree, own), kept=(*version.kept, *kept)),
             *(one for one in history.versions if one.number < version.number),
         )
-        existing = _existing(tree, base, unknown) if base and base.push.is_undo else None
+        existing = existing_push(tree, base, unknown) if base and base.push.is_undo else None
         pushed = existing or self._new_push(tree, base, unknown, back_to=versions)
         behind = {host for host in self._reached() if _is_behind(host, version)}
         hosts = [host for host in self._reached() if host not in behind]
@@ -173,6 +182,7 @@ class Planner:
             history=pushed.history,
             contents=tuple(sorted(set(trees).union(*(tree.contents() for tree in trees.values())))),
             due=self._due(pushed.push, hosts),
+            is_own_source=self.is_own_source,
         )
 
     def _trees(self, pushed: Pushed) -> dict[str, Tree]:
@@ -192,7 +202,7 @@ class Planner:
 
     def _compare_unpushed(self, tree: Tree, pushed: Pushed) -> None:
         """Compare the hosts that have had no push with all versions, in place of their last push."""
-        hosts = [host for host in self._reached() if host.survey.push is None]
+        hosts = [host for host in self._receivers() if host.survey.push is None]
         trees = self._trees(pushed).values() if hosts else ()
         known = {(path, entry.mode, entry.content) for one in trees for path, entry in one.paths.items()}
         obsolete = tuple(sorted({path for path, _, _ in known}.difference(tree.paths)))
@@ -214,6 +224,10 @@ class Planner:
 
     def _reached(self) -> list[Destination]:
         return [host for host in self._others if host.error is None and host.is_compared]
+
+    def _receivers(self) -> list[Destination]:
+        """Return the hosts whose files are not the source of the push."""
+        return self._reached()
 
     def _pushes(self) -> list[Pushed]:
         """Return each push that some host has, the newest first."""
@@ -260,7 +274,7 @@ class Planner:
 
     def _usual_version(self, tree: Tree) -> tuple[Version, ...]:
         """Return what an undo of the site's first push goes back to: what most of the other hosts have."""
-        hosts = [host for host in self._reached() if not host.survey.obstacle]
+        hosts = [host for host in self._receivers() if not host.survey.obstacle]
         counts = Counter(digest_of(host.survey.differing) for host in hosts)
         usual = max(
             hosts,
@@ -278,7 +292,7 @@ class Planner:
         for host in (self._own, *others):
             survey = host.survey
             if survey.edited and not self._force and host is not self._own:
-                host.error = _edited(host)
+                host.error = self._edited(host)
             elif survey.obstacle:
                 host.error = as_error(survey.obstacle)
             elif survey.differing or survey.is_interrupted or not survey.push or survey.push.id != push.id:
@@ -287,8 +301,14 @@ class Planner:
             due.insert(0, self._own)
         return tuple(due)
 
+    def _edited(self, host: Destination) -> CommandError:
+        what = "edited by hand since its last push" if host.survey.push else "edited by hand, or out of date"
+        where = "on this host" if self.is_own_source else "in the checkout"
+        remedy = f"make the same edit {where}, or overwrite the edit with --force"
+        return CommandError("push.edited", f"{what}: {summarize_names(host.survey.edited)}", remedy)
 
-def _existing(tree: Tree, base: Pushed | None, unknown: Sequence[Pushed]) -> Pushed | None:
+
+def existing_push(tree: Tree, base: Pushed | None, unknown: Sequence[Pushed]) -> Pushed | None:
     """Return the base, if it only has to be brought to the hosts that lack it."""
     digest = digest_of(tree)
     return base if base and all(one.history.tree == digest for one in (base, *unknown)) else None
@@ -307,6 +327,24 @@ def _earlier_version(history: History, number: int | None) -> Version:
     raise CommandError("push.no-undo", f"this host has no copy of push {number}", f"use one of {numbers}")
 
 
+def _with_kept(tree: Tree, present: Tree, kept: Sequence[str]) -> tuple[Tree, list[str]]:
+    """Return a tree with those of the `kept` files that it lacks, and their paths."""
+    lacking = [path for path in kept if path in present.paths and path not in tree.paths]
+    added = {one: present.paths[one] for path in lacking if tree.has_room(path) for one in lineage(path)}
+    return replace(tree, paths=added | tree.paths), [path for path in lacking if path in added]
+
+
+def last_good(versions: Sequence[Version]) -> Version | None:
+    """Return the newest version that is not known to have failed."""
+    return next((one for one in versions if not one.has_failed), None)
+
+
+def check_not_replaced(push: Push, now: Push | None) -> None:
+    if now and now.id != push.id:
+        text = f"these settings are no longer active, because {describe(now)} has replaced them"
+        raise CommandError("push.replaced", text)
+
+
 def _is_behind(host: Destination, version: Version) -> bool:
     """Return whether a host has never got as far as a version."""
     history = host.survey.history
@@ -318,15 +356,7 @@ def describe(push: Push) -> str:
     return f"{'undo' if push.is_undo else 'push'} {push.generation} by {clean(push.author)} at {when}"
 
 
-def _refusal(newer: Sequence[Pushed], remedy: str) -> CommandError:
+def refusal(newer: Sequence[Pushed], remedy: str) -> CommandError:
     hosts = ",".join(as_ranges(one.host.name for one in newer))
     text = f"{hosts} has {describe(newer[0].push)}, which this host has not received, so nothing was changed"
     return CommandError("push.newer", text, remedy.format(newer[0].host.name))
-
-
-def _edited(host: Destination) -> CommandError:
-    what = "edited by hand since its last push" if host.survey.push else "edited by hand, or out of date"
-    text = f"{what}: {summarize_names(host.survey.edited)}"
-    return CommandError(
-        "push.edited", text, "make the same edit on this host, or overwrite the edit with --force"
-    )

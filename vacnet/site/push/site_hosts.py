@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
+from vacnet.command_errors import CommandError
 from vacnet.gossip.liveness import Liveness
 from vacnet.site.hosts import Host, Site
 from vacnet.site.push.destination import Destination
@@ -39,7 +40,9 @@ class SiteHosts:
     def plan_installs(self, package: Path | None) -> list[str]:
         """Look at the hosts that turned out to be bare; return a line for each thing to install."""
         bare = [host for host, one in self._of.items() if one.error and one.error.problem.code in BARE]
-        if bare or package:
+        if self._site.is_remote:
+            self._note({host: _not_set_up(host, self._site.own) for host in bare})
+        elif bare or package:
             self._installs = install.plan_installs(self._site, bare, package)
             self._note(self._installs.problems)
             for host in self._installs.new:
@@ -67,3 +70,8 @@ class SiteHosts:
     def _note(self, errors: Mapping[Host, Failure]) -> None:
         for host, error in errors.items():
             self._of[host].error = error
+
+
+def _not_set_up(host: Host, own: Host) -> CommandError:
+    text = f"vacnet or its settings are missing on {host.name}, and --via does not set up hosts"
+    return CommandError("host.not-set-up", text, f"run `vacnet config push` on {own.name}")

@@ -13,7 +13,7 @@ from vacnet.site.push.destination import Destination, as_error, on_each
 from vacnet.site.push.far.check import REFUSED
 from vacnet.site.push.far.end import OVERTAKEN, tree_name
 from vacnet.site.push.far.messages import PIECE_BYTES, Begin, Discard, Stage, Switch, Write
-from vacnet.site.push.plan import Plan
+from vacnet.site.push.plan import Goal, Plan
 from vacnet.site.push.unstartable import StartRule, findings, is_checked
 from vacnet.site.ssh.side_by_side import side_by_side
 
@@ -118,7 +118,7 @@ def keeps_old(plan: Plan, host: Destination) -> bool:
         one.push.id == survey.push.id for one in plan.overwritten
     )
     is_lost = bool(survey.edited) or (was_overwritten and not is_in_history)
-    return bool(survey.differing) and (is_lost or host is plan.own)
+    return bool(survey.differing) and (is_lost or (host is plan.own and plan.goal is not Goal.PUSH))
 
 
 def _stops_all(host: Destination) -> bool:

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import shlex
+import threading
+from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
+from typing import TypeVar
 
 import msgspec
 
@@ -17,6 +20,7 @@ from vacnet.site.ssh.messages import GREETING, Reply, Request, Wanted
 from vacnet.site.ssh.names import host_for
 
 USUAL_CONFIG = "/etc/vacnet"
+_Answer = TypeVar("_Answer", bound=msgspec.Struct)
 
 
 class _Relay(Connection):
@@ -26,41 +30,33 @@ class _Relay(Connection):
         text = f"vacnet on {self.host} is too old for --factory"
         return ClientError("ssh.too-old", text, self._by_hand, exit_code=Exit.PROTOCOL)
 
-    def say(self, message: Wanted | Request) -> None:
-        self.send(msgspec.json.encode(message) + b"\n", None)
 
-    def reply(self, seconds: float | None) -> Reply:
-        try:
-            return msgspec.json.decode(self.line(seconds), type=Reply)
-        except msgspec.MsgspecError as error:
-            raise self.bad_answer() from error
-
-
-class SshClient(Client):
+class RelayClient(Client, ABC):
     """Connects at the first request, and again if the connection was lost. `close` it after use."""
 
-    def __init__(
-        self, route: Route, timeout_seconds: float, words: Sequence[str], *, may_prompt: bool
-    ) -> None:
-        """`words` is the command to suggest if there is no access; with `may_prompt`, ssh may prompt."""
-        super().__init__(route.socket, timeout_seconds)
-        self._route, self._words, self._may_prompt = route, words, may_prompt
-        self._host = host_for(route)
-        self._relay: _Relay | None = None
+    def __init__(self, host: str, socket: str, timeout_seconds: float) -> None:
+        super().__init__(socket, timeout_seconds)
+        self._host = host
+        self._relay: Connection | None = None
+        self._turn = threading.Lock()
 
     def close(self) -> None:
         if self._relay is not None:
             self._relay.close()
         self._relay = None
 
+    def ask(self, path: str, order: bytes | None, answer: type[_Answer]) -> _Answer:
+        with self._turn:
+            return super().ask(path, order, answer)
+
     def fetch(self, path: str, order: bytes | None = None, *, endless: bool = False) -> Iterator[bytes]:
         """Yield the pieces of an answer. The connection stays open only if all of them were read."""
         reply = None
         try:
             relay = self._relay or self._connect()
-            relay.say(Request(path, order, endless, self.timeout_seconds))
+            self._say(relay, Request(path, order, endless, self.timeout_seconds))
             seconds = None if endless else self.timeout_seconds + LOGIN_SECONDS
-            while (reply := relay.reply(seconds)).data:
+            while (reply := _reply(relay, seconds)).data:
                 yield reply.data
         finally:
             if reply is None or reply.data:
@@ -70,11 +66,36 @@ class SshClient(Client):
             known = next((code for code in Exit if code and code == reply.exit_code), Exit.FAILED)
             raise ClientError(told, exit_code=known)
 
-    def _connect(self) -> _Relay:
+    @abstractmethod
+    def _connect(self) -> Connection:
+        """Start a relay as `_relay`, and tell it which factory is wanted."""
+
+    def _say(self, relay: Connection, message: Wanted | Request) -> None:
+        relay.send(msgspec.json.encode(message) + b"\n", None)
+
+
+def _reply(relay: Connection, seconds: float | None) -> Reply:
+    try:
+        return msgspec.json.decode(relay.line(seconds), type=Reply)
+    except msgspec.MsgspecError as error:
+        raise relay.bad_answer() from error
+
+
+class SshClient(RelayClient):
+    """Asks a factory as the user who logs in."""
+
+    def __init__(
+        self, route: Route, timeout_seconds: float, words: Sequence[str], *, may_prompt: bool
+    ) -> None:
+        """`words` is the command to suggest if there is no access; with `may_prompt`, ssh may prompt."""
+        super().__init__(host_for(route), route.socket, timeout_seconds)
+        self._route, self._words, self._may_prompt = route, words, may_prompt
+
+    def _connect(self) -> Connection:
         route, may_prompt = self._route, self._may_prompt
         command = ssh_command(self._host, with_path("exec vacnet relay"), *(() if may_prompt else BATCH))
         relay = self._relay = _Relay(self._host, command, self._by_hand(), may_prompt=may_prompt)
-        relay.say(Wanted(route.factory, bool(route.address), route.socket, route.config))
+        self._say(relay, Wanted(route.factory, bool(route.address), route.socket, route.config))
         relay.await_greeting(GREETING, None if may_prompt else LOGIN_SECONDS)
         return relay
 

@@ -21,6 +21,8 @@ USUAL = Path("/etc/vacnet")
 MAIN_FILE = "vacnet.toml"
 UNFINISHED = ".unfinished"
 """A file beside the settings of a new host, until its factory has joined the space."""
+CONFIRMED = "confirmed-hosts"
+"""A file beside the settings."""
 PORT = 8885
 GREETING = "vacnet login 1"
 STUB = "import sys; read = sys.stdin.buffer; exec(read.read(int(read.readline())))"
@@ -41,6 +43,7 @@ class Factory:
                     self._tables.append(tomllib.loads(path.read_text(encoding="utf-8-sig")))
         self.name = str(self.value("factory", "name") or os.uname().nodename).lower()
         self.key_file = config / str(self.value("space", "key_file") or "space.key")
+        self.peers_file = config / str(self.value("space", "peers_file") or "peers.toml")
         self.is_readable = _may(os.R_OK, *files, config / "conf.d", self.key_file)
 
     def value(self, *keys: str) -> object:
@@ -63,11 +66,7 @@ class Factory:
         return wanted["port"] in map(int, ports) if wanted["port"] else self.config == USUAL
 
     def fingerprints(self) -> list[str]:
-        try:
-            text = self.key_file.read_text(encoding="utf-8-sig", errors="replace")
-        except FileNotFoundError:
-            return []
-        keys = re.findall(r"(?m)^\s*member\s+([0-9A-Fa-f]{64})\b", text)
+        keys = re.findall(r"(?m)^\s*member\s+([0-9A-Fa-f]{64})\b", _text(self.key_file))
         return [fingerprint(bytes.fromhex(key)) for key in keys]
 
     def is_writable(self) -> bool:
@@ -76,6 +75,19 @@ class Factory:
 
     def excluded(self) -> list[str]:
         return [name.lower() for name in self.texts("space", "exclude")]
+
+    def listens(self) -> list[str]:
+        return self.texts("space", "listen") or ["0.0.0.0"]  # noqa: S104 (the default)
+
+    def confirmed(self) -> str:
+        return _text(self.config / CONFIRMED)
+
+
+def _text(path: Path) -> str:
+    try:
+        return path.read_text(encoding="utf-8-sig", errors="replace")
+    except FileNotFoundError:
+        return ""
 
 
 def _may(access: int, *paths: Path) -> bool:
@@ -139,7 +151,7 @@ def examine(wanted: dict[str, Any]) -> dict[str, Any]:
         return {"others": [one.name for one in factories]}
     if os.geteuid() and not factory.is_writable():
         raise PermissionError
-    found = {
+    found: dict[str, Any] = {
         "name": factory.name,
         "config": str(factory.config),
         "key_file": str(factory.key_file),
@@ -148,6 +160,13 @@ def examine(wanted: dict[str, Any]) -> dict[str, Any]:
         "excluded": factory.excluded(),
         "is_unfinished": os.path.lexists(factory.config / UNFINISHED),
     }
+    if wanted["with_lists"]:
+        found["lists"] = {
+            "peers_file": str(factory.peers_file),
+            "peers": _text(factory.peers_file),
+            "confirmed": factory.confirmed(),
+            "listens": factory.listens(),
+        }
     return {"found": found}
 
 

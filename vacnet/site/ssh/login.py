@@ -13,6 +13,7 @@ import shlex
 import shutil
 import sys
 import threading
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -46,6 +47,16 @@ _gates: dict[str, threading.Semaphore] = {}
 _own_lock = threading.Lock()
 
 
+class Lists(msgspec.Struct, frozen=True, kw_only=True):
+    """What a host knows of the others, for a command that runs outside the site."""
+
+    peers_file: str
+    peers: str
+    confirmed: str
+    """Like `peers`, the text of a file."""
+    listens: tuple[str, ...]
+
+
 class Found(msgspec.Struct, frozen=True, kw_only=True):
     """A factory, as its settings on its own host describe it."""
 
@@ -57,6 +68,7 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
     """Of its member keys; it sends with the first."""
     excluded: tuple[str, ...]
     is_unfinished: bool
+    lists: Lists | None = None
 
 
 class _Answer(msgspec.Struct, frozen=True):
@@ -82,7 +94,7 @@ class Login(Connection):
         return super().explain_end(code, said)
 
 
-def connect(host: Host, remote: str, first: bytes, greeting: str) -> Login:
+def connect(host: Host, remote: str, first: bytes, greeting: str, options: Sequence[str] = ()) -> Login:
     """Log in, send `first` to a command there, and wait until it greets."""
     if not host.ssh and not host.itself:
         text = f"{host.name} is not a valid host name, and the factory's address is unknown"
@@ -100,8 +112,8 @@ def connect(host: Host, remote: str, first: bytes, greeting: str) -> Login:
         )
         remedy = f"add {host.ssh} to the peer list, or run this command in a terminal and confirm the host"
         raise ClientError("host.unconfirmed", text, remedy, exit_code=Exit.NO_PERMISSION)
-    command = ("sh", "-c", remote) if host.itself else ssh_command(host.ssh, remote, *STRICT)
-    hop = "" if host.itself else first_hop(host.ssh)
+    command = ssh_command(host.ssh, remote, *STRICT, *options) if host.ssh else ("sh", "-c", remote)
+    hop = first_hop(host.ssh) if host.ssh else ""
     with _gates.setdefault(hop, threading.Semaphore(LOGINS_MAX)), ExitStack() as on_error:
         login = on_error.enter_context(Login(host.ssh or host.name, command))
         login.send(first, LOGIN_SECONDS)
@@ -119,10 +131,11 @@ def log_in(site: Site, host: Host, program: str, *, is_new: bool = False) -> Log
         ClientError: the host cannot be reached, or may not be served.
     """
     wanted = {"itself": host.itself, "factory": host.factory, "port": host.port, "config": str(site.config)}
-    first = _counted(_far_end()) + msgspec.json.encode(wanted | {"hint": _hint(site, host)}) + b"\n"
-    remote = _here() if host.itself else with_path(_FIND_PYTHON)
+    wanted |= {"hint": _hint(site, host), "with_lists": host.itself and site.is_remote}
+    first = _counted(_far_end()) + msgspec.json.encode(wanted) + b"\n"
+    remote = with_path(_FIND_PYTHON) if host.ssh else _here()
     with ExitStack() as on_error:
-        login = on_error.enter_context(connect(host, remote, first, far_end.GREETING))
+        login = on_error.enter_context(connect(host, remote, first, far_end.GREETING, site.ssh_options))
         if (answer := _answer(login)).needs_sudo:
             login.send(first)
             login.await_greeting(f"{far_end.GREETING}\n".encode(), LOGIN_SECONDS)
@@ -181,7 +194,8 @@ def _checked(answer: _Answer, site: Site, host: Host, *, is_new: bool) -> Found:
     found, where = answer.found, host.ssh or host.name
     link = f"if the settings are elsewhere, link their directory as {far_end.USUAL}-NAME there"
     if found is None and not answer.others:
-        text = f"{where} has no settings in {far_end.USUAL}"
+        text = f"{where} has no settings in {site.config if host.itself else far_end.USUAL}"
+        link = "if the settings are elsewhere, name their directory with --config" if host.itself else link
         raise ClientError("host.no-settings", text, link, exit_code=Exit.NO_INPUT)
     if found is None:
         wanted = host.factory or f"a factory on port {host.port or far_end.PORT}"

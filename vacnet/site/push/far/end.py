@@ -46,6 +46,8 @@ from vacnet.site.push.far.messages import (
     Begin,
     Compare,
     Discard,
+    Judge,
+    Look,
     Read,
     Reply,
     Request,
@@ -100,6 +102,10 @@ class FarEnd:
         if isinstance(request, Share):
             last = last_push(self.config)
             return Reply(tree=shared_tree(self.config, self.entries), history=last[1] if last else None)
+        if isinstance(request, Look):
+            return Reply(push=read_push(self.config))
+        if isinstance(request, Judge):
+            return self._judge(request)
         if isinstance(request, Compare):
             return Reply(survey=Comparison(self.config, self.entries, request).survey())
         if isinstance(request, Read):
@@ -130,6 +136,14 @@ class FarEnd:
                 return self._stage(tree, request)
             case Switch():
                 return Reply(old_tree=self._switch(tree))
+        return Reply()
+
+    def _judge(self, request: Judge) -> Reply:
+        if (last := last_push(self.config)) and last[0].id == request.push_id:
+            (version, *earlier), file = last[1].versions, self.config / CURRENT / HISTORY
+            history = replace(last[1], versions=(replace(version, has_failed=request.has_failed), *earlier))
+            self._write(new := file.with_suffix(".new"), encode(history))
+            new.rename(file)
         return Reply()
 
     def _read(self, request: Read) -> Iterator[bytes]:

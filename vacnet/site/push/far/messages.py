@@ -9,6 +9,7 @@ from typing import Annotated, Literal, TypeVar, cast
 import msgspec
 
 from vacnet.host.pushes import Push
+from vacnet.host.shared_files import lineage
 from vacnet.problems import Problem
 
 T = TypeVar("T")
@@ -64,6 +65,10 @@ class Tree(msgspec.Struct, frozen=True):
         """Return the digests of its files."""
         return {entry.content for entry in self.paths.values() if entry.kind == "file"}
 
+    def has_room(self, path: str) -> bool:
+        """Return whether no file or link is at a path, or in the place of a directory above it."""
+        return all(self.paths[one].kind == "directory" for one in lineage(path) if one in self.paths)
+
 
 class Version(msgspec.Struct, frozen=True):
     """A tree in the history. Trees are stored like files, by digest."""
@@ -71,6 +76,10 @@ class Version(msgspec.Struct, frozen=True):
     number: int
     """The generation of the push that brought it; 0 for what was there before the first."""
     tree: Digest
+    has_failed: bool = False
+    """Whether a command that waited for its rollout has seen it fail."""
+    kept: tuple[str, ...] = ()
+    """The files that were not in its checkout. An undo does not remove them: git cannot bring them back."""
 
 
 class History(msgspec.Struct, frozen=True):
@@ -147,6 +156,17 @@ class Share(msgspec.Struct, frozen=True, tag=True):
     """Asks for what a push from the host would send, and for the history of its last push."""
 
 
+class Look(msgspec.Struct, frozen=True, tag=True):
+    """Asks for the host's last push."""
+
+
+class Judge(msgspec.Struct, frozen=True, tag=True):
+    """Records how the rollout of a push has ended, if the host still has that push."""
+
+    push_id: str
+    has_failed: bool
+
+
 class Compare(msgspec.Struct, frozen=True, tag=True):
     """Asks for a `Survey`."""
 
@@ -205,7 +225,7 @@ class Discard(msgspec.Struct, frozen=True, tag=True):
     name: TreeName
 
 
-Request = Share | Compare | Read | Begin | Write | Stage | Switch | Discard
+Request = Share | Look | Judge | Compare | Read | Begin | Write | Stage | Switch | Discard
 
 
 def decode_request(line: bytes) -> Request:
@@ -216,6 +236,7 @@ class Reply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The answer to any request."""
 
     problem: Problem | None = None
+    push: Push | None = None
     tree: Tree | None = None
     history: History | None = None
     survey: Survey | None = None
