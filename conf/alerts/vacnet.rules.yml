@@ -136,6 +136,18 @@ groups:
             shows what each worker does. If workers are stuck or fail worker_health_command, vacnet replaces
             them by itself, so the cause is probably one that new workers have too, such as a database that is
             down. It does not replace workers that are blocked or silent, or fail their image's HEALTHCHECK.
+      - alert: VacnetRolloutStopped
+        expr: vacnet_problems{about="rollout"} > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            a new version of a target cannot be deployed on {{ $labels.instance }}
+          runbook: >-
+            `vacnet health` on {{ $labels.instance }} says why the rollout has stopped, and how to see the
+            output of a new worker. Push a correction, or roll back with `vacnet config push --undo`. Old
+            workers keep running meanwhile, but vacnet starts no more of them.
       - alert: VacnetOutputNotSent
         expr: vacnet_problems{about=~"journal|log-driver"} > 0
         for: 15m

@@ -15,8 +15,9 @@ OLD, NEW, BROKEN, MISSING, PULLED = b"old", b"new", b"broken", b"missing", b"pul
 class Site:
     """The target `app`. Its machines crash after `crash_seconds` if their revision is `BROKEN`."""
 
-    def __init__(self, monkeypatch, hosts, processors, options, payload, **others):
-        self.run, self.crash_seconds = Run(hosts, processors, {"app": (options, payload), **others}), 2
+    def __init__(self, monkeypatch, hosts, processors, options, payload, seed=0, **others):
+        self.run = Run(hosts, processors, {"app": (options, payload), **others}, seed)
+        self.crash_seconds = 2
         self.nodes, self.clock, self.fewest, self.most = self.run.nodes, self.run.clock, 1000, 0
         self.retry_seconds = 20
         self.bad_host, start = None, Node._start_machine

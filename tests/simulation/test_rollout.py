@@ -158,7 +158,7 @@ def test_after_a_stop_only_new_workers_leave_for_being_idle(monkeypatch):
     while sum(row.passed for row in site.rows()) < 2:
         site.watch(1)
     for node in site.nodes:
-        for uuid in [uuid for uuid in node.workers if node.machines[uuid].definition.revision == NEW][:1]:
+        for uuid in [uuid for uuid in node.workers if node.machines[uuid].definition.revision == NEW]:
             node.end_machine(uuid, "700 crashed", 30)
     old = site.watch(120).count(OLD)
     assert site.is_stopped

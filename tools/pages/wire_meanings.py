@@ -157,6 +157,29 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "slots_occupied": ("jobs", "that those can run at once"),
         "faulty": ("machines", "those that are stuck or unhealthy, and that this factory could replace"),
     },
+    "OldWorkers": {
+        "count": ("workers", "that are no successors, and were not asked to leave"),
+        "reporting": ("workers", "those of them whose reports arrive"),
+        "silent": ("workers", "those whose reports have ceased"),
+        "quiet": ("workers", "those that report, but have had no job for half a minute"),
+        "healthy": ("workers", "those that pass a health check"),
+        "unhealthy": ("workers", "those that fail one"),
+        "start_seconds": ("seconds", "the longest time that one has taken until its first report"),
+        "did_report": ("", "whether any of the last ones on this host has ever reported"),
+        "were_healthy": ("", "whether any of the last ones on this host passed a health check"),
+        "did_succeed": ("", "whether their last job has succeeded, within the past five minutes"),
+    },
+    "Evidence": {
+        "new_begun": ("jobs", "a counter of the attempts that successors have begun, if they report results"),
+        "new_succeeded": ("jobs", "a counter of those that have succeeded"),
+        "new_failed": ("jobs", "a counter of those that have failed"),
+        "old_begun": ("jobs", "as `new_begun`, for the other workers"),
+        "old_succeeded": ("jobs", "as `new_succeeded`, for the other workers"),
+        "old_failed": ("jobs", "as `new_failed`, for the other workers"),
+        "old_jobs": ("jobs", "a counter of all that the other workers were seen to take"),
+        "old_workers": ("", "the state of the other workers"),
+        "has_worked": ("", "whether a successor's job has succeeded, or has ended if results are unknown"),
+    },
     "Rollout": {
         "restarts": ("", "how often a restart of the target was ordered: the highest number in any row"),
         "outdated": (
@@ -179,6 +202,13 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             "machines",
             "that were here when the rollout began, less those that left for other reasons",
         ),
+        "succeeded": ("machines", "successors that have passed, and in which jobs have succeeded"),
+        "fault": (
+            "code",
+            "why a running successor has failed: 0 none has, 1 no report, 2 no job, 3 health, 4 failed jobs",
+        ),
+        "waits_for": ("code", "what prolongs a trial: as `fault`, or 5 if its first jobs have not ended"),
+        "evidence": ("", "what the host's workers do; nil unless a new version is being judged"),
     },
     "Use": {
         "had_millionths": ("millionths", "processors x weight, as an average in which the past fades"),

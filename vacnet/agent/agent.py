@@ -274,12 +274,14 @@ class Agent:
         if isinstance(event, WorkersReported):
             if target := self.scheduler.targets.get(event.target):
                 with self._pausing_on_bug(target.name, now):
-                    if target.watch.read_reports(event, target.space, now):
+                    is_news = target.watch.read_reports(event, target.space, now)
+                    target.rollout.read_reports(target.local, now, is_readable=event.reports is not None)
+                    if is_news or target.rollout.is_judging or target.rollout.is_stopped:
                         self.scheduler.wake(now)
                 self._refresh([target], now)
         elif found := self._find(event.uuid):
             local, machine = found
-            machine.activity.check(now, is_healthy=event.is_healthy)
+            machine.activity.check(event, now)
             local.invalidate_counts()
             self.scheduler.target_changed(local.target.name, now)
 

@@ -162,7 +162,7 @@ class Spares(msgspec.Struct):
     def _leavers_of_rollout(self, target: ScheduledTarget, idle: list[OwnMachine]) -> list[OwnMachine]:
         plan = target.space.plan()
         surplus = [one for cut in plan.leave for one in choose(target, own_cut(target, cut), idle, self.now)]
-        return surplus or Replacing(target, self.capacity, self.now).vacate(plan.vacate)
+        return surplus or Replacing(target, self.capacity, self.now).vacate(plan)
 
     def _is_wanted_here(self, target: ScheduledTarget) -> bool:
         """Return False if this host should begin no job of the target, or keeps room for a larger machine."""

@@ -51,6 +51,8 @@ class HostRollout(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the factory's last push, or an edit since, has changed the target."""
     may_try: bool = False
     """Whether it has the newest version of long-running workers, and is neither held nor drained."""
+    machine: str = ""
+    """The id of a new machine that shows the problem."""
 
 
 class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,6 +69,10 @@ class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
     """Why the rollout has stopped."""
     problem_on: str = ""
     """The factory that reports `problem`."""
+    problem_machine: str = ""
+    """The id of a new machine on that factory whose output may explain `problem`."""
+    waits_for: str = ""
+    """What keeps a new worker on trial, as in the target's `rollout`."""
     left_on: tuple[str, ...] = ()
     """Factories that have its workers or spare machines, but are absent or too old to replace them."""
     lacks_task_events: bool = False

@@ -10,6 +10,7 @@ import enum
 
 import msgspec
 
+from vacnet.api.concerns import FAULTS, WAITS
 from vacnet.api.past_share import PastShare
 from vacnet.api.shortage import Minimum, Shortage
 from vacnet.api.workers import JobRates
@@ -71,13 +72,20 @@ class RolloutState(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the rollout has stopped because new machines fail."""
     lacks_room: bool = False
     """Whether the rollout waits because no host can make room for a new machine."""
+    fault: str = ""
+    """Why it has stopped although the new workers run: `no-report`, `no-jobs`, `health` or `failed-jobs`."""
+    waits_for: str = ""
+    """What keeps a new worker on trial: one of the same words, or `first-jobs` while those have not ended."""
 
     def __str__(self) -> str:
         outdated = plural(self.outdated, "outdated machine")
         if self.is_stopped:
-            return f"{outdated} left; the rollout has stopped because new machines fail"
+            cause = f"workers {FAULTS[self.fault]}" if self.fault in FAULTS else "machines fail"
+            return f"{outdated} left; the rollout has stopped because new {cause}"
         if self.lacks_room:
             return f"{outdated} left; the rollout waits because there is no room for a new machine"
+        if self.waits_for in WAITS:
+            return f"{outdated} to replace; waiting for {WAITS[self.waits_for]}"
         new = f"; watching {plural(self.on_trial, 'new machine')} for crashes" if self.on_trial else ""
         return f"{outdated} to replace{new}"
 

@@ -352,7 +352,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     origin: str = ""
     """`file:line` of the section, or the pipe's URL; only for display."""
     places: Mapping[str, Place] = MappingProxyType({})
-    """Where each option is set, for display. Other options have their built-in value."""
+    """Where each option is set. Other options have their built-in value."""
     host_gives: frozenset[str] = frozenset()
     """The fields that no definition sets, and whose values come from this host's `[factory]`."""
     outlives_deadline: bool = False

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from vacnet.api.concerns import WAITS
 from vacnet.api.rollouts import RestartState, SpaceRollout, TargetRollout
 from vacnet.console import model
 from vacnet.console.host_names import as_ranges
@@ -45,11 +46,15 @@ def progress(state: SpaceRollout) -> str:
     """
     if state.unconfirmed:
         return f"waiting for {_hosts(state.unconfirmed)} to load the change"
-    left = (one for one in state.targets if one.outdated)
-    parts = [f"{clean(one.name)}: {plural(one.outdated, 'outdated machine')} left" for one in left]
+    parts = [_left(one) for one in state.targets if one.outdated or one.waits_for in WAITS]
     if untried := [clean(one.name) for one in state.targets if one.awaits_trial]:
         parts.append(f"trying a new worker of {model.summarize_names(untried)}")
     return "; ".join(parts) or "waiting for the last new machines to show that they work"
+
+
+def _left(target: TargetRollout) -> str:
+    waits = f", waiting for {WAITS[target.waits_for]}" if target.waits_for in WAITS else ""
+    return f"{clean(target.name)}: {plural(target.outdated, 'outdated machine')} left{waits}"
 
 
 def finished(state: SpaceRollout) -> str:

@@ -9,6 +9,7 @@ from collections.abc import Collection
 
 import msgspec
 
+from vacnet.gossip.evidence_rows import Concern
 from vacnet.gossip.rows import NO_ROLLOUT, Rollout
 
 LASTING_SECONDS = 120.0
@@ -43,6 +44,8 @@ class Replacement(msgspec.Struct, frozen=True):
     has_lasted: bool = False
     is_awaited: bool = False
     """Whether a command waits for a successor, even if there is nothing to replace."""
+    succeeded: int = 0
+    fault: Concern = Concern.NONE
 
     def plus(self, rows: Collection[Rollout]) -> Replacement:
         if all(row == NO_ROLLOUT for row in rows):  # each decision adds up those of all targets
@@ -60,6 +63,8 @@ class Replacement(msgspec.Struct, frozen=True):
             slots_largest=max([self.slots_largest, *(row.slots_largest for row in rows)]),
             is_awaited=self.is_awaited,
             has_lasted=self.has_lasted or any(row.has_lasted for row in rows),
+            succeeded=self.succeeded + sum([row.succeeded for row in rows]),
+            fault=max([self.fault, *(row.fault for row in rows)]),
         )
 
     @property
@@ -69,6 +74,10 @@ class Replacement(msgspec.Struct, frozen=True):
     @property
     def lacks_trial(self) -> bool:
         return self.is_awaited and not (self.on_trial or self.is_stopped)
+
+    @property
+    def is_trusted(self) -> bool:
+        return self.has_lasted or self.succeeded > 0
 
     @property
     def is_stopped(self) -> bool:
@@ -81,4 +90,5 @@ def _outdated_serving(row: Rollout) -> int:
 
 def is_under_way(row: Rollout) -> bool:
     """Return whether a factory's row adds anything to the sums."""
-    return bool(row.outdated or row.on_trial or row.passed or row.failed or row.slots_vacated or row.at_start)
+    counts = row.outdated, row.on_trial, row.passed, row.failed, row.slots_vacated, row.at_start
+    return any(counts) or row.evidence is not None

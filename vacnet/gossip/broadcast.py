@@ -63,7 +63,13 @@ def compare_target_rows(before: TargetRow | None, after: TargetRow, owner: str, 
     minor = replace(old, jobs=new.jobs, window=new.window if after.window.opener != owner else old.window)
     if old.workers and new.workers:
         minor = replace(minor, workers=replace(old.workers, jobs_running=new.workers.jobs_running))
+    if old.rollout and new.rollout and _has_worked(before) == _has_worked(after):
+        minor = replace(minor, rollout=replace(old.rollout, evidence=new.rollout.evidence))
     return ChangeSize.MINOR if _is_same(minor, new) else ChangeSize.MAJOR
+
+
+def _has_worked(row: TargetRow) -> bool | None:
+    return row.rollout.evidence.has_worked if row.rollout.evidence else None
 
 
 def _is_later_answer(before: TargetRow, after: TargetRow) -> bool:

@@ -10,14 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
-from msgspec import convert
 from msgspec.structs import asdict, astuple, replace
 
 from vacnet.gossip import constants
+from vacnet.gossip.rollout_codec import rollout_from_wire, rollout_to_wire
 from vacnet.gossip.rows import (
     CAN_START_MAX,
     NO_HOLD,
-    NO_ROLLOUT,
     NOT_COUNTED,
     RUNNING_MAX,
     Asking,
@@ -26,7 +25,6 @@ from vacnet.gossip.rows import (
     Flags,
     Hold,
     PastUse,
-    Rollout,
     RowCondition,
     SharedSettings,
     TargetRow,
@@ -37,7 +35,6 @@ from vacnet.gossip.wire_rows import (
     WireHold,
     WireJobs,
     WireReplaced,
-    WireRollout,
     WireShared,
     WireTarget,
     WireUse,
@@ -150,17 +147,6 @@ def _use_from_wire(wire: WireUse, now: float) -> PastUse:
     return PastUse(had, correction, from_age(wire.age, now), wire.half_life / 10, wire.has_factor)
 
 
-def _rollout_to_wire(rollout: Rollout) -> WireRollout | None:
-    if rollout == NO_ROLLOUT:
-        return None
-    machines = (rollout.outdated, rollout.on_trial, rollout.passed, rollout.failed)
-    slots = (rollout.slots_outdated, rollout.slots_on_trial, rollout.slots_vacated, rollout.slots_largest)
-    counts = (clamp(count, constants.CODE_MAX) for count in (*machines, *slots))
-    marks = (rollout.has_lasted, rollout.can_vacate, rollout.stopped, rollout.has_run)
-    for_floor = (clamp(count, constants.CODE_MAX) for count in (rollout.outdated_serving, rollout.at_start))
-    return convert((clamp(rollout.restarts), *counts, *marks, *for_floor), WireRollout)
-
-
 def _workers_to_wire(workers: Workers) -> WireWorkers:
     count, processors, *reported = astuple(workers)
     most = constants.CODE_MAX
@@ -220,7 +206,7 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         processors_leaving=clamp(row.processors_leaving),
         processors_possible=clamp(row.processors_possible),
         use=None if row.use is None else _use_to_wire(row.use, now),
-        rollout=_rollout_to_wire(row.rollout),
+        rollout=rollout_to_wire(row.rollout),
         settings_version=clamp(row.version) or None,
     )
     return _add_queue_to_wire(wire, row, now)
@@ -294,7 +280,7 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         processors_possible=wire.processors_possible,
         version=wire.settings_version or 0,
         use=None if wire.use is None else _use_from_wire(wire.use, now),
-        rollout=NO_ROLLOUT if wire.rollout is None else Rollout(**asdict(wire.rollout)),
+        rollout=rollout_from_wire(wire.rollout),
     )
     return _add_queue_to_row(row, wire, now)
 

@@ -19,6 +19,7 @@ from functools import lru_cache
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.gossip.evidence_rows import Concern, Evidence
 from vacnet.gossip.messages import Address
 from vacnet.gossip.worker_rows import Jobs, Replaced, Workers
 
@@ -292,6 +293,13 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The outdated machines that were not asked to leave."""
     at_start: int = 0
     """The machines that were here when the rollout began, less those that left for other reasons."""
+    succeeded: int = 0
+    """Successors that have passed since the last failure here, and in which jobs have succeeded."""
+    fault: Concern = Concern.NONE
+    """Why a successor has failed here although it kept running."""
+    waits_for: Concern = Concern.NONE
+    """What keeps a successor on trial here beyond `fizzle_seconds`."""
+    evidence: Evidence | None = None
 
 
 NO_ROLLOUT = Rollout()

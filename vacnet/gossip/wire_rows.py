@@ -59,6 +59,35 @@ class WireUse(Struct, array_like=True, frozen=True, gc=False):
     has_factor: bool
 
 
+class WireOldWorkers(Struct, array_like=True, frozen=True, gc=False):
+    """`OldWorkers` on the wire."""
+
+    count: U16
+    reporting: U16
+    silent: U16
+    quiet: U16
+    healthy: U16
+    unhealthy: U16
+    start_seconds: U16
+    did_report: bool
+    were_healthy: bool
+    did_succeed: bool
+
+
+class WireEvidence(Struct, array_like=True, frozen=True, gc=False):
+    """`Evidence` on the wire."""
+
+    new_begun: U32
+    new_succeeded: U32
+    new_failed: U32
+    old_begun: U32
+    old_succeeded: U32
+    old_failed: U32
+    old_jobs: U32
+    old_workers: WireOldWorkers
+    has_worked: bool
+
+
 class WireRollout(Struct, array_like=True, frozen=True, gc=False):
     """A `Rollout` on the wire."""
 
@@ -77,6 +106,10 @@ class WireRollout(Struct, array_like=True, frozen=True, gc=False):
     has_run: bool
     outdated_serving: U16 = 0
     at_start: U16 = 0
+    succeeded: U16 = 0
+    fault: U7 = 0
+    waits_for: U7 = 0
+    evidence: WireEvidence | None = None
 
 
 class WireWorkers(Struct, array_like=True, frozen=True, gc=False):

@@ -101,7 +101,7 @@ class HealthChecks:
     def _withdraw(self, machine: Machine, check: _Check | None) -> None:
         """Take back the verdict of a command that was edited or removed."""
         if check and check.is_healthy is False:
-            self._context.send_to_agent(WorkerChecked(machine.spec.uuid, is_healthy=True))
+            self._context.send_to_agent(WorkerChecked(machine.spec.uuid, is_healthy=None))
 
     def _is_starting(self, machine: Machine, check: _Check) -> bool:
         age = self._context.clock.boottime() - (machine.started_at or machine.created_at)
@@ -161,6 +161,8 @@ class HealthChecks:
         machine.health = Health(reported.verdict, failure, by_image=True)
         if replace(before, failure=failure) != machine.health:
             self._log(machine)
+            is_healthy = {WorkerHealth.HEALTHY: True, WorkerHealth.UNHEALTHY: False}.get(reported.verdict)
+            self._context.send_to_agent(WorkerChecked(machine.spec.uuid, is_healthy, by_image=True))
         if reported.verdict is WorkerHealth.HEALTHY and machine.spec.target.name not in self._passed:
             self._passed.add(machine.spec.target.name)
             self._context.record.save_text(NOTE, msgspec.json.encode(self._passed).decode())

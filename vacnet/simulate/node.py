@@ -47,7 +47,7 @@ from vacnet.agent.events import (
 )
 from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.timer import Timer
-from vacnet.agent.workers.news import REPORT_SECONDS, WorkerReport, WorkersReported
+from vacnet.agent.workers.news import REPORT_SECONDS, Results, WorkerReport, WorkersReported
 from vacnet.config.model import Proof, Target
 from vacnet.config.queue import QueueKind
 from vacnet.decide.host_failures import Suspicion
@@ -321,7 +321,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
         worker = self.workers[uuid]
         if not worker.stays or not worker.has_booted:
             return None
-        return WorkerReport(uuid=uuid, running=worker.jobs, done=worker.jobs_done)
+        results = Results(succeeded=worker.jobs_done)
+        return WorkerReport(uuid=uuid, running=worker.jobs, done=worker.jobs_done, results=results)
 
     def _ask_to_leave(self, effect: AskToLeave) -> None:
         if worker := self.workers.get(effect.uuid):

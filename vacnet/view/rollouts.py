@@ -35,7 +35,12 @@ def rollout_of(target: ScheduledTarget, now: float) -> RolloutState | None:
     if not (outdated or on_trial or is_stopped):
         return None
     return RolloutState(
-        outdated=outdated, on_trial=on_trial, is_stopped=is_stopped, lacks_room=target.rollout.lacks_room(now)
+        outdated=outdated,
+        on_trial=on_trial,
+        is_stopped=is_stopped,
+        lacks_room=target.rollout.lacks_room(now),
+        fault=max(row.fault for row in rows).word if is_stopped else "",
+        waits_for=max(row.waits_for for row in rows).word,
     )
 
 

@@ -122,7 +122,7 @@ async def test_an_edited_command_begins_anew_in_the_same_worker(harness, runtime
     await _make_unhealthy(runtime)
     edited = replace(CHECKED, worker_health_command=("other",))
     await eventually(lambda: _follow(manager, edited) or runtime.command == ["other"])
-    assert (_told(harness), _shown(manager)) == ([True, False, True], (WorkerHealth.STARTING, ""))
+    assert (_told(harness), _shown(manager)) == ([True, False, None], (WorkerHealth.STARTING, ""))
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ async def test_a_command_that_no_longer_applies_takes_its_verdict_back(harness, 
     await _make_unhealthy(runtime)
     _follow(manager, target)
     await eventually(runtime.result.cancelled)
-    assert (_told(harness), _shown(manager)) == ([True, False, True], ("", ""))
+    assert (_told(harness), _shown(manager)) == ([True, False, None], ("", ""))
 
 
 async def test_the_next_factory_checks_an_outdated_worker_whose_command_has_a_password(harness, runtime):
@@ -168,7 +168,8 @@ async def test_an_images_check_warns_only_after_it_has_passed_and_replaces_nobod
         (problem,) = await _image_says(harness, manager, WorkerHealth.UNHEALTHY)
         wording.check(problem)
         assert await _image_says(harness, manager, WorkerHealth.UNHEALTHY, CHECKED) == []
-    assert _told(harness) == []
+    told = [event for event in harness.events if isinstance(event, WorkerChecked)]
+    assert [(one.is_healthy, one.by_image) for one in told] == [(False, True), (True, True), (False, True)]
 
 
 @pytest.mark.parametrize(

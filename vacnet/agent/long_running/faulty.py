@@ -27,7 +27,9 @@ def next_faulty(
     faulty = [
         one
         for one in workers
-        if one.activity.is_faulty and target.rollout.group_of(one, now) not in plan.irreplaceable
+        if one.activity.is_faulty
+        and target.rollout.group_of(one, now) not in plan.irreplaceable
+        and not target.rollout.is_suspected(one)
     ]
     watch.faulty_since = min(watch.faulty_since, now) if faulty else math.inf
     if not faulty or _is_behind(target, now):

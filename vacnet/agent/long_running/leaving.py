@@ -24,12 +24,14 @@ from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.rules import Rule
 from vacnet.decide import tickets
+from vacnet.gossip.evidence_rows import Concern
 
 NOT_NEEDED = "it is not needed"
 OVER_CAP = "its target is above its limit"
 DRAINED = "its host is drained"
 OLD = "its time is nearly up"
 OUTDATED = "it is outdated"
+FAILED_TRIAL = "it has failed its trial"
 EDITED = "its target's workers no longer stay"
 STUCK = "it takes no jobs"
 UNHEALTHY = "worker_health_command fails"
@@ -89,13 +91,11 @@ class Leaving(msgspec.Struct):
         old = (one for one in workers if self._is_old(one, retires=plan.retires_old and one.uuid not in kept))
         return (
             list(self._over_host_cap(workers))
+            or [self._ask(one, FAILED_TRIAL) for one in workers if self._is_dismissed(one)]
             or [self._ask(one, OLD) for one in old]
             or list(self._planned([one for one in workers if one.uuid not in kept], plan))
             or self._faulty(workers, plan)
-            or [
-                self._ask(one, OUTDATED)
-                for one in Replacing(target, self.capacity, self.now).vacate(plan.vacate)
-            ]
+            or [self._ask(one, OUTDATED) for one in Replacing(target, self.capacity, self.now).vacate(plan)]
         )
 
     def _why_none_stays(self) -> str:
@@ -126,6 +126,11 @@ class Leaving(msgspec.Struct):
         if not (has_failed or any(CONSTRAINTS[rule](check) for rule in CANNOT_CREATE)):
             return True
         return any(one.live and not one.row.doubted for one in target.space.others())
+
+    def _is_dismissed(self, worker: OwnMachine) -> bool:
+        """A worker that has stopped the rollout stays for the admin to look at, unless it does harm."""
+        fault, sums = self.target.rollout.fault_of(worker), self.target.space.replacement
+        return bool(fault and sums.outdated_serving) and (fault is Concern.FAILED_JOBS or not sums.is_stopped)
 
     def _over_host_cap(self, workers: Sequence[OwnMachine]) -> Iterator[AskToLeave]:
         target, now = self.target, self.now

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
@@ -11,15 +11,18 @@ from vacnet.agent.events import PersistRollout
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.long_running.at_start import AtStart
 from vacnet.agent.long_running.census import Group
+from vacnet.agent.long_running.concerns import Look
+from vacnet.agent.long_running.evidence import HostEvidence, SpaceEvidence
+from vacnet.agent.long_running.trials import Fault, Trial, passes_at
 from vacnet.agent.own_machine import EndKind, OwnMachine
 from vacnet.agent.self_check import SelfCheck
+from vacnet.agent.space_target import SpaceTarget
 from vacnet.decide.placement import Allocation
-from vacnet.decide.rollout import LASTING_SECONDS
+from vacnet.decide.rollout import LASTING_SECONDS, Replacement
+from vacnet.gossip.evidence_rows import Concern
 from vacnet.gossip.rows import Rollout
 from vacnet.outcomes import Kind, Outcome
 
-SPARE_TRIAL_SECONDS = 120.0
-"""A spare machine that gets no job has passed after `fizzle_seconds`, but at the latest after this time."""
 VACATED_SECONDS = 60.0
 """How long a successor is awaited in the room of an outdated machine. It may have started elsewhere."""
 NEWS_SECONDS = 5.0
@@ -27,14 +30,21 @@ NEWS_SECONDS = 5.0
 STALLED_SECONDS = 30.0
 """If no host can make room for a successor for so long, the admin is told."""
 FAILURES_KEPT = 256
+COUNTED_SECONDS = LASTING_SECONDS + 2 * NEWS_SECONDS
+"""After a rollout, passes count a little longer than failures, which they may outweigh on other hosts."""
+OUTLIVED_FACTOR = 1.5
+"""If workers crash after their trial, one that gets so many times as old shows that this is over."""
 
 
 class Failure(msgspec.Struct, frozen=True):
-    """The end of a successor."""
+    """The end of a successor, or the verdict on one that runs."""
 
     at: float
     is_error: bool
     """If not, it ended early by itself. That counts only while it endangers outdated machines."""
+    lived_seconds: float = 0.0
+    """If it had passed its trial."""
+    fault: Fault | None = None
 
 
 class Vacancy(msgspec.Struct, frozen=True):
@@ -62,6 +72,8 @@ class OwnRollout(msgspec.Struct):
     can_vacate: bool = False
     waits_since: float = math.inf
     """Since when this host could make room for a missing successor."""
+    hurries_at: float = -math.inf
+    """Until then, a factory whose workers are missing from the floor may only be restarting."""
     stalled_since: float = math.inf
     """Since when no host can."""
     vacancies: list[Vacancy] = msgspec.field(default_factory=list)
@@ -78,9 +90,18 @@ class OwnRollout(msgspec.Struct):
     is_awaited: bool = False
     not_made_until: float = -math.inf
     """A successor could not be created. That counts as a failure only until the next attempt."""
-    _on_trial: dict[str, bool] = msgspec.field(default_factory=dict)
-    """By UUID, whether a successor has begun to run."""
+    is_judging: bool = False
+    """Whether any host replaces machines or has one on trial, so that all hosts collect evidence."""
+    evidence: HostEvidence = msgspec.field(default_factory=HostEvidence)
+    space_evidence: SpaceEvidence = msgspec.field(default_factory=SpaceEvidence)
+    _began_at: float = math.inf
+    _judged_at: float = math.inf
+    """When `is_judging` last became true, and false; infinity if that is long ago."""
+    _trials: dict[str, Trial] = msgspec.field(default_factory=dict)
+    """Of the successors, by UUID."""
     _passed: int = 0
+    _succeeded: set[str] = msgspec.field(default_factory=set)
+    """The successors that have passed, and in which jobs have succeeded."""
     _lasts_at: float = math.inf
     """When the first successor that passed is `LASTING_SECONDS` old."""
     _failures: list[Failure] = msgspec.field(default_factory=list)
@@ -105,20 +126,36 @@ class OwnRollout(msgspec.Struct):
             if self._failures:  # that was the revision's fault, although no other host has tried it
                 local.self_check = SelfCheck(saved_suspicion=local.self_check.saved_suspicion)
                 local.error_code, local.error_at = 0, None
-            self._passed, self._lasts_at, self._failures = 0, math.inf, []
-            self.has_run, self._on_trial, self.not_made_until = False, {}, -math.inf
+            self._forget_passes()
+            self.has_run, self._trials, self._failures, self.not_made_until = False, {}, [], -math.inf
             self.stalled_since = math.inf
         return is_new
 
-    def set_active(self, now: float, *, is_active: bool) -> None:
-        """Follow the space. Errors that stopped the replacing outlast the last outdated machine."""
-        if is_active != self.is_active and (is_active or not self.is_stopped):
+    def _forget_passes(self) -> None:
+        self._passed, self._succeeded, self._lasts_at = 0, set(), math.inf
+        self.evidence.begin_again()
+        self.space_evidence = SpaceEvidence()
+        self._trials = {uuid: one for uuid, one in self._trials.items() if one.fault or not one.has_passed}
+
+    def follow_space(self, sums: Replacement, now: float) -> None:
+        """Errors that stopped the replacing outlast the last outdated machine, and passes do for a while."""
+        if sums.is_active and not self.is_active:
+            self._failures, self._began_at = [], now
+            self._forget_passes()
+        elif self.is_active and not (sums.is_active or self.is_stopped):
             self._failures = []
-        self.active_since = min(self.active_since, now) if is_active else math.inf
-        self.at_start.follow(self.revision, now, is_active=is_active)
-        if not is_active:
-            self._passed, self._lasts_at = 0, math.inf
+        self.active_since = min(self.active_since, now) if sums.is_active else math.inf
+        self.at_start.follow(self.revision, now, is_active=sums.is_active)
+        was_judging, self.is_judging = self.is_judging, sums.is_active or sums.on_trial > 0
+        if self.is_judging != was_judging:
+            self._judged_at = math.inf if self.is_judging else now
+        if not sums.is_active:
             self._failures = [one for one in self._failures if one.is_error]
+        if now >= self._judged_at + LASTING_SECONDS and not self.is_stopped:
+            self._failures = []
+        if now >= self._judged_at + COUNTED_SECONDS:
+            self._began_at = self._judged_at = math.inf
+            self._forget_passes()
 
     def set_awaited(self, *, is_awaited: bool) -> None:
         """A command needs a verdict, also on a new target and on one whose machines failed before."""
@@ -139,9 +176,26 @@ class OwnRollout(msgspec.Struct):
 
     def _is_on_trial(self, machine: OwnMachine, now: float) -> bool:
         """Return whether a machine is a successor that has yet to pass."""
-        is_successor = machine.uuid in self._on_trial or (self.is_active and self._is_current(machine))
-        is_offered = (machine.is_serving or machine.is_idle) and machine.leave_by is None
-        return is_successor and is_offered and now < _passes_at(machine)
+        if not (machine.is_serving or machine.is_idle) or machine.leave_by is not None:
+            return False
+        if trial := self._trials.get(machine.uuid):
+            return not trial.has_passed
+        is_doubted = self.is_active or (self.is_stopped and bool(self._failures))
+        return is_doubted and self._is_current(machine) and now < passes_at(machine)
+
+    def is_suspected(self, machine: OwnMachine) -> bool:
+        trial = self._trials.get(machine.uuid)
+        return trial is not None and bool(trial.suspicion)
+
+    def fault_of(self, machine: OwnMachine) -> Concern:
+        """Return why a successor that never passed has failed."""
+        trial = self._trials.get(machine.uuid)
+        return trial.fault.concern if trial and trial.fault and not trial.has_passed else Concern.NONE
+
+    @property
+    def fault(self) -> Fault | None:
+        """The last one."""
+        return next((one.fault for one in reversed(self._failures) if one.fault), None)
 
     def group_of(self, machine: OwnMachine, now: float) -> Group:
         if self.is_outdated(machine):
@@ -192,52 +246,117 @@ class OwnRollout(msgspec.Struct):
 
     # --- trials -----------------------------------------------------------------------------------------
 
-    def review(self, local: LocalTarget, now: float) -> float:
-        """Note which successors have started or passed; return when time alone changes the row."""
-        due = [self.not_made_until]
+    def read_reports(self, local: LocalTarget, now: float, *, is_readable: bool) -> None:
+        workers = [one for one in local.unfinished() if one.is_serving]
+        self.evidence.read_reports(workers, self._trials, now, is_readable=is_readable)
+        self.evidence.look_at_old(self._old_workers(workers), now)
+
+    def _old_workers(self, machines: Iterable[OwnMachine]) -> list[OwnMachine]:
+        proven = (one for one in machines if one.is_serving and one.proved_at is not None)
+        return [one for one in proven if one.uuid not in self._trials]
+
+    def look(self, space: SpaceTarget, now: float) -> Look:
+        """Add up the evidence of all hosts."""
+        jobs_wait = space.status.demand.waiting > 0
+        if self.is_judging:
+            self.evidence.look_at_old(self._old_workers(space.local.unfinished()), now)
+            rows = {name: one.row.rollout.evidence for name, one in space.totals.rollouts.items()}
+            rows[space.factory] = self.evidence.row
+            self.space_evidence.read(
+                {name: row for name, row in rows.items() if row}, now, jobs_wait=jobs_wait
+            )
+        return Look(
+            host=self.evidence,
+            space=self.space_evidence,
+            jobs_wait=jobs_wait,
+            slots=space.status.jobs_unproven,
+            has_outdated=space.replacement.outdated > 0,
+            may_pass_early="fizzle_seconds" not in space.local.target.places,
+            now=now,
+        )
+
+    def review(self, local: LocalTarget, look: Look) -> float:
+        """Note which successors have started, passed or failed; return when time alone changes the row."""
+        now, due = look.now, [self.not_made_until]
         for machine in filter(self._is_current, local.unfinished()):
             if self._is_on_trial(machine, now):
-                if machine.running and not self._on_trial.get(machine.uuid):
-                    self._fill_vacancies(machine)
-                self._on_trial[machine.uuid] = machine.running
-            elif now >= _passes_at(machine):
-                self._note_work(machine, was_on_trial=self._on_trial.pop(machine.uuid, None) is not None)
-            due.append(_passes_at(machine))
+                self._trials.setdefault(machine.uuid, Trial())
+            if trial := self._trials.get(machine.uuid):
+                self._review_trial(machine, trial, look)
+                due.append(trial.due(machine, look))
+            if trial.has_passed and not trial.fault if trial else now >= passes_at(machine):
+                self._note_work(machine, now)
+            due.append(passes_at(machine))
         if now < (retried_until := local.not_made_until + VACATED_SECONDS) and local.not_made_seconds:
             due.append(retried_until)  # a successor waits for its image
         else:
             self.vacancies = [one for one in self.vacancies if now < one.expires_at]
         due += [self._lasts_at, *(one.expires_at for one in self.vacancies)]
+        due += [self._judged_at + LASTING_SECONDS, self._judged_at + COUNTED_SECONDS]
         return min((at for at in due if at > now), default=math.inf)
 
-    def _note_work(self, machine: OwnMachine, *, was_on_trial: bool) -> None:
+    def _review_trial(self, machine: OwnMachine, trial: Trial, look: Look) -> None:
+        if machine.running and not trial.is_running and machine.leave_by is None:
+            self._fill_vacancies(machine)
+        trial.is_running, fault = machine.running, trial.fault
+        trial.review(machine, look)
+        if trial.fault and not fault:
+            self._note_failure(trial, Failure(look.now, is_error=True, fault=trial.fault))
+        elif fault and not trial.fault:
+            self._failures = [one for one in self._failures if one.fault is not fault]
+        if trial.has_passed and not trial.fault:
+            self._count_pass(machine, trial)
+
+    def _count_pass(self, machine: OwnMachine, trial: Trial) -> None:
+        if machine.created_at < self._began_at:  # it may lack the change
+            return
+        if not trial.is_counted:
+            self._passed, trial.is_counted = self._passed + 1, True
+        self._lasts_at = min(self._lasts_at, (machine.started_at or machine.created_at) + LASTING_SECONDS)
+        self._succeeded |= {machine.uuid} if trial.has_succeeded else set()
+
+    def _note_work(self, machine: OwnMachine, now: float) -> None:
         self.has_run, self._fails_anyway = None if self.has_run is None else True, False
-        if was_on_trial and machine.created_at >= self.active_since:  # an earlier one may lack the change
-            self._passed += 1
-            self._lasts_at = min(self._lasts_at, (machine.started_at or machine.created_at) + LASTING_SECONDS)
         if self._failures and not self.is_active and machine.created_at > self._failures[-1].at:
-            self.forget_failures()
+            crashes_by = machine.created_at + OUTLIVED_FACTOR * self._failures[-1].lived_seconds
+            if now >= min(crashes_by, machine.created_at + LASTING_SECONDS):
+                self.forget_failures()
+
+    def _note_failure(self, trial: Trial | None, failure: Failure) -> None:
+        self._failures = [*self._failures, failure][-FAILURES_KEPT:]
+        self._passed = max(0, self._passed - (trial is None or trial.is_counted))
+        self._succeeded = set()
+        if failure.at < self._lasts_at:  # the next review finds the oldest one that is left
+            self._lasts_at = math.inf
+        if trial:
+            trial.is_counted = False
 
     def note_end(self, machine: OwnMachine, outcome: Outcome, now: float, *, ran_jobs: bool) -> None:
         """Count a machine that has ended, if it was a successor. `ran_jobs` is known only for errors."""
-        was_on_trial = self._on_trial.pop(machine.uuid, None) is not None
+        trial = self._trials.pop(machine.uuid, None)
+        was_on_trial = trial is not None and not trial.has_passed
+        is_young = trial is not None and now < machine.created_at + LASTING_SECONDS
+        is_watched = was_on_trial or is_young or self.is_active
         is_error, is_asked = outcome.kind is Kind.ERROR, machine.leave_by is not None or outcome.stopped
         self.at_start.note_end(machine)
-        if ran_jobs and (self.is_outdated(machine) or not (was_on_trial or self.is_active or self._failures)):
+        if ran_jobs and (self.is_outdated(machine) or not (is_watched or self._failures)):
             self._usual_exit_at = now
-        if is_asked or not self._is_current(machine):
+        if is_asked or not self._is_current(machine) or (trial and trial.fault):
             return
-        exits_as_usual = ran_jobs and now < self._usual_exit_at + LASTING_SECONDS
+        exits_as_usual = ran_jobs and min(now, self._began_at) < self._usual_exit_at + LASTING_SECONDS
         if machine.end_kind in {EndKind.OK, EndKind.EMPTIED} or (exits_as_usual and was_on_trial):
-            self._note_work(machine, was_on_trial=was_on_trial)
-        elif not (was_on_trial or self.is_active):
+            self._note_work(machine, math.inf)
+            if trial:
+                self._count_pass(machine, trial)
+        elif not is_watched:
             self._fails_anyway |= is_error and self.has_run is not False
         elif (is_error or was_on_trial) and not (self._fails_anyway or exits_as_usual):
-            self._failures = [*self._failures, Failure(now, is_error)][-FAILURES_KEPT:]
-            self._passed = max(0, self._passed - (not was_on_trial))
+            self._note_failure(
+                trial, Failure(now, is_error, 0.0 if was_on_trial else now - machine.created_at)
+            )
 
     def note_not_made(self, machine: OwnMachine, failed_until: float) -> None:
-        was_on_trial = self._on_trial.pop(machine.uuid, None) is not None
+        was_on_trial = self._trials.pop(machine.uuid, None) is not None
         if (was_on_trial or self.is_active) and self._is_current(machine) and not self._fails_anyway:
             self.not_made_until = failed_until
 
@@ -266,13 +385,8 @@ class OwnRollout(msgspec.Struct):
             has_run=bool(self.has_run) and not self.is_behind,
             outdated_serving=sum(one.jobs > 0 for one in outdated),
             at_start=self.at_start.count(machines) if self.is_active else 0,
+            succeeded=len(self._succeeded),
+            fault=self.fault.concern if self.fault else Concern.NONE,
+            waits_for=max((one.waits_for for one in self._trials.values()), default=Concern.NONE),
+            evidence=self.evidence.row if self.is_judging and local.target.is_long_running else None,
         )
-
-
-def _passes_at(machine: OwnMachine) -> float:
-    """Return when a machine has shown that it works, as far as that is known."""
-    if machine.proved_at is not None:
-        return machine.proved_at
-    if machine.waits and machine.started_at is not None and machine.ages:
-        return machine.started_at + min(SPARE_TRIAL_SECONDS, machine.definition.fizzle_seconds)
-    return math.inf

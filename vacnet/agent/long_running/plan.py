@@ -6,7 +6,8 @@ reasons that applies, and then the plan is made again:
 
 1. **The cap.** Those above it leave, whatever the jobs need.
 2. **The need.** Those that are surplus leave, unless they could not be replaced, and never below the
-   *minimum*. Until a new version has *lasted* two minutes, at most a quarter of the workers leave for it.
+   *minimum*. Until a new version is *trusted*, at most a quarter of the workers leave for it. It is
+   trusted once its jobs have succeeded, or a worker has lasted two minutes.
 3. **Room.** During a rollout, new workers start on top of the need. When they have passed their trial,
    outdated ones are surplus. If there is no room on top, outdated ones *vacate* theirs first: a batch at a
    time, and never below the *floor*.
@@ -38,9 +39,11 @@ from vacnet.agent.long_running.census import NOBODY, Census, Group, Size
 from vacnet.decide.rollout import Replacement
 
 LOSS_PART = 1 / 4
-"""A rollout may cost this part of the workers, or one. No more are replaced until a new one has lasted."""
+"""A rollout may cost this part of the workers, or one. No more are replaced until the version is trusted."""
 BATCH_PART = 1 / 5
-"""At most this part of the slots is being replaced at a time."""
+"""At most this part of the slots is being replaced at a time, unless their jobs are seen to succeed."""
+BATCH_GROWTH = 3
+"""Each new worker whose jobs succeed lets so many be replaced at a time, up to `LOSS_PART`."""
 
 
 class Wanted(msgspec.Struct, frozen=True):
@@ -105,11 +108,13 @@ def plan(census: Census, wanted: Wanted | None, limits: Limits, rollout: Replace
     wanted = wanted and _keeping_minimum(wanted, census, limits.minimum)
     missing = _slots_missing(census, wanted, limits, rollout, irreplaceable)
     missing = max(missing, max(limits.minimum - census.workers, rollout.lacks_trial) * limits.slots_each)
+    if rollout.is_stopped and rollout.fault and census.outdated:  # more would only hang, or fail more jobs
+        missing = 0
     leave, vacate, has_shrunk = over_cap(census, cap, rollout), NOBODY, False
     if wanted is not None and not leave:
         leave = surplus(census, wanted.most, rollout, irreplaceable, limits.minimum)
         may_yet_crash = (
-            census.outdated and rollout.passed > 0 and not (rollout.has_lasted or rollout.is_stopped)
+            census.outdated and rollout.passed > 0 and not (rollout.is_trusted or rollout.is_stopped)
         )
         if may_yet_crash:
             leave = _first_quarter(leave, census, rollout)
@@ -197,7 +202,7 @@ def surplus(
 
 
 def _first_quarter(cuts: Iterable[Cut], census: Census, rollout: Replacement) -> tuple[Cut, ...]:
-    """Limit the surplus until a new worker has lasted two minutes, because it may yet crash."""
+    """Limit the surplus until the new version is trusted, because its workers may yet crash."""
     earlier = census.proven - rollout.passed
     allowed = earlier - _three_quarters(max(rollout.at_start, earlier))
     outdated = (cut for cut in cuts if cut.group is Group.OUTDATED and allowed > 0)
@@ -253,7 +258,9 @@ def _batch(slots: int, slots_each: int, rollout: Replacement) -> int:
     """Return how many slots are replaced at a time: one worker first, then as many as have passed."""
     total = _slots_before_batch(slots, rollout) // slots_each
     workers = max(1, min(rollout.passed, int(BATCH_PART * total)))
-    if not rollout.has_lasted:
+    most = int(LOSS_PART * max(total, rollout.at_start))
+    workers = max(workers, min(BATCH_GROWTH * rollout.succeeded, most))
+    if not rollout.is_trusted:
         workers = min(workers, max(1, int(LOSS_PART * total)) - rollout.passed)
     if rollout.is_stopped or workers <= 0:
         return 0

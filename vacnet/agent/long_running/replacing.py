@@ -11,6 +11,7 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.long_running.census import NOBODY, Size, census_of_host
 from vacnet.agent.long_running.own_part import rows_ahead
+from vacnet.agent.long_running.plan import Plan
 from vacnet.agent.long_running.vacating import groups_to_vacate, lacks_only_room
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.versions import review_trial
@@ -35,12 +36,16 @@ class Replacing(msgspec.Struct):
         target, own = self.target, self.target.rollout
         if target.demand.kind is DemandKind.UNANSWERED:  # workers most likely lack their broker too
             own.forget_failures(since=target.space.status.answered_at)
-        self.due = own.review(target.local, self.now)
+        self.due = own.review(target.local, own.look(target.space, self.now))
         awaited = Replacement(is_awaited=review_trial(target, self.capacity.host.facts))
         others = awaited.plus([one.row.rollout for one in target.space.totals.rollouts.values()])
-        own.set_active(self.now, is_active=others.plus([own.row(target.local, self.now)]).is_active)
+        own.follow_space(others.plus([own.row(target.local, self.now)]), self.now)
         before, sums = target.space.replacement, others.plus([own.row(target.local, self.now)])
         target.space.replacement, own.is_stopped = sums, sums.is_stopped
+        if sums.outdated_serving < before.outdated_serving:  # so no host goes out of its turn
+            own.waits_since = math.inf
+        if sums.at_start < before.at_start:
+            own.hurries_at = self.now + ROOM_SECONDS
         self._review_room(target.space.plan().vacate if sums.is_active else NOBODY)
         return sums != before
 
@@ -52,8 +57,9 @@ class Replacing(msgspec.Struct):
         first = next(self._groups(), []) if is_full else []
         own.can_vacate = 0 < len(first) <= allowed.workers
         own.waits_since = min(own.waits_since, now) if own.can_vacate else math.inf
-        if now < own.waits_since + ROOM_SECONDS:
-            self.due = min(self.due, own.waits_since + ROOM_SECONDS)
+        if own.can_vacate:
+            times = own.census_due, own.hurries_at, own.waits_since + ROOM_SECONDS
+            self.due = min([self.due, *(at for at in times if at > now)])
         is_stalled = is_full and not own.can_vacate and not self._is_room_coming()
         own.stalled_since = min(own.stalled_since, now) if is_stalled else math.inf
 
@@ -74,14 +80,22 @@ class Replacing(msgspec.Struct):
         offered = [one for one in outdated if one.is_serving or (one.running and one.leave_by is None)]
         return groups_to_vacate(StartCheck(target, self.capacity, self.now), offered)
 
-    def vacate(self, allowed: Size) -> list[OwnMachine]:
-        """Return this host's part of the machines that make room. The caller must ask them to leave."""
-        target, own = self.target, self.target.rollout
+    def vacate(self, plan: Plan) -> list[OwnMachine]:
+        """Return this host's part of the machines that make room. The caller must ask them to leave.
+
+        If no host has room, those with outdated machines go in turn without delay. One that cannot make room
+        is passed over after `ROOM_SECONDS`.
+        """
+        target, own, allowed = self.target, self.target.rollout, plan.vacate
         others_give_way = target.status.processors_awaited or target.awaited.processors
-        if self.now < own.waits_since + ROOM_SECONDS or (target.demand.for_minimum and others_give_way):
+        has_waited = self.now >= own.waits_since + ROOM_SECONDS
+        is_sure = self.now >= max(own.census_due, own.hurries_at) and not plan.leave
+        if not (has_waited or (own.can_vacate and is_sure and not target.status.candidates)):
+            return []
+        if target.demand.for_minimum and others_give_way:
             return []
         for row in rows_ahead(self.target):
-            if row.rollout.can_vacate:
+            if row.rollout.can_vacate or not has_waited:
                 allowed -= census_of_host(row, is_rolling_out=True).outdated
         chosen: list[OwnMachine] = []
         for group in self._groups() if allowed else ():

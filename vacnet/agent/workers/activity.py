@@ -6,7 +6,7 @@ import math
 
 import msgspec
 
-from vacnet.agent.workers.news import WorkerReport
+from vacnet.agent.workers.news import WorkerChecked, WorkerReport
 from vacnet.api.workers import WorkerState
 
 STUCK_SECONDS = 120.0
@@ -40,6 +40,13 @@ class Activity(msgspec.Struct):
     has_worked: bool = False
     has_passed: bool = False
     """Whether it has ever begun a job, and ever passed its health check."""
+    is_checked: bool = False
+    passes_check: bool | None = None
+    """Whether it has a health check, and the last verdict. Here, the check may also be its image's."""
+    has_reported: bool = False
+    start_seconds: float = 0.0
+    """The time until its first report; 0 if that is not known."""
+    progress_at: float = -math.inf
     faulty_since: float = math.inf
     is_busy: bool = False
     """Whether it may have a job: it has said so lately, or has fallen silent."""
@@ -55,7 +62,6 @@ class Activity(msgspec.Struct):
     _heard_at: float = -math.inf
     _idle_at: float = -math.inf
     _freed_at: float = -math.inf
-    _progress_at: float = -math.inf
 
     @property
     def is_faulty(self) -> bool:
@@ -86,8 +92,10 @@ class Activity(msgspec.Struct):
         """Workers with the least value leave first."""
         return not self.is_faulty, self.state is not WorkerState.SILENT, self.is_busy
 
-    def check(self, now: float, *, is_healthy: bool) -> None:
-        self.is_unhealthy, self.has_passed = not is_healthy, self.has_passed or is_healthy
+    def check(self, verdict: WorkerChecked, now: float) -> None:
+        self.is_checked, self.passes_check = True, verdict.is_healthy
+        self.is_unhealthy = verdict.is_healthy is False and not verdict.by_image
+        self.has_passed |= bool(verdict.is_healthy)
         self._note_fault(now)
 
     def _note_fault(self, now: float) -> None:
@@ -96,9 +104,10 @@ class Activity(msgspec.Struct):
     def read(self, report: WorkerReport | None, queue: Waiting, now: float) -> None:
         last, self.report = self.report, report
         if report is None or last is None or _may_be_working(last, report):
-            self._progress_at = now
+            self.progress_at = now
+        self.has_reported |= report is not None
         self.has_worked |= report is not None and bool(report.running or report.done)
-        self.is_overdue = queue.until >= max(self._progress_at, queue.since) + STUCK_SECONDS
+        self.is_overdue = queue.until >= max(self.progress_at, queue.since) + STUCK_SECONDS
         self._may_hold_jobs = queue.held_seconds >= HELD_PART * STUCK_SECONDS
         self._note_fault(now)
         self._follow_use(now)

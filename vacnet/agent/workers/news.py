@@ -43,10 +43,13 @@ class WorkersReported(msgspec.Struct, frozen=True):
 
 
 class WorkerChecked(msgspec.Struct, frozen=True):
-    """The verdict of `worker_health_command`, when there is a first one and whenever it changes."""
+    """The verdict of a worker's health check, when there is a first one and whenever it changes."""
 
     uuid: str
-    is_healthy: bool
+    is_healthy: bool | None
+    """None while there is none."""
+    by_image: bool = False
+    """Whether it is the image's own check, and not `worker_health_command`. That replaces no worker."""
 
 
 class QueueCounters(msgspec.Struct, frozen=True):

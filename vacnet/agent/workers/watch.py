@@ -52,6 +52,9 @@ class WorkerWatch(msgspec.Struct):
         machines = local.unfinished()
         before = _verdicts(machines)
         for machine in machines:
+            is_first = machine.uuid in reports and not machine.activity.has_reported
+            if is_first and machine.created_at >= self.began_at:
+                machine.activity.start_seconds = now - (machine.started_at or now)
             machine.activity.read(_understood(reports.get(machine.uuid), machine), waiting, now)
         local.invalidate_counts()
         space.mark_changed()

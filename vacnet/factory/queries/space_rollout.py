@@ -23,6 +23,7 @@ from vacnet.factory.queries.ask_all import ASKED_AT_ONCE, ask_all
 from vacnet.factory.queries.remote import RemoteFactories
 from vacnet.factory.revisions.trial_orders import TrialOrders
 from vacnet.gossip import messages
+from vacnet.gossip.evidence_rows import Concern
 from vacnet.gossip.table import Member
 from vacnet.view.rollouts import is_too_old, names_of, out_of_reach, rollout_rows
 
@@ -165,6 +166,8 @@ class RolloutQuery(msgspec.Struct):
             has_changed=any(self._is_recent(one, 2 * NOTICE_SECONDS) for one in answers.values()),
             problem=answers[troubled].problem if troubled else None,
             problem_on=troubled,
+            problem_machine=answers[troubled].machine if troubled else "",
+            waits_for=max((row.waits_for for row in counts[0]), default=Concern.NONE).word,
             lacks_task_events=target is not None and lacks_task_events(target.definition.command),
             left_on=names_of(
                 one for one, row in rows if row and row.machines_running + row.machines_starting

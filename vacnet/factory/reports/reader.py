@@ -185,7 +185,7 @@ class ReportReader:
 
 
 def _is_rolling_out(target: ScheduledTarget) -> bool:
-    return target.rollout.is_active or target.rollout.is_stopped
+    return target.rollout.is_judging or target.rollout.is_stopped
 
 
 def _by_machine(reading: Reading | None) -> _ByMachine:

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import StartCheck
+from vacnet.agent.long_running.trials import Fault
 from vacnet.api.conditions import RECOVERY_SECONDS, TargetProblem, Topic
 from vacnet.api.rollouts import HostRollout
 from vacnet.factory.health.warnings import Warnings
@@ -24,10 +26,12 @@ from vacnet.factory.revisions.trial_orders import TrialOrders, may_try
 from vacnet.factory.revisions.versions import Versions
 from vacnet.factory.revisions.watch import Revisions
 from vacnet.factory.targets import TargetCatalog
+from vacnet.gossip.evidence_rows import Concern
 from vacnet.machines.rows import read_outcome
 from vacnet.outcomes import Kind
 from vacnet.problems import Problem
 from vacnet.record.rows import MachineRecord, RecordError
+from vacnet.view.faults import describe_fault
 
 CHECK_SECONDS = 2.0
 
@@ -35,7 +39,9 @@ CHECK_SECONDS = 2.0
 class _Stop(msgspec.Struct):
     revision: bytes
     problem: Problem
-    seen_at: float
+    machine: str = ""
+    """The id of a machine that shows the problem."""
+    seen_at: float = -math.inf
 
 
 class Rollouts(msgspec.Struct):
@@ -94,6 +100,7 @@ class Rollouts(msgspec.Struct):
             is_latest=self.versions.is_latest(name),
             may_try=may_try(StartCheck(target, self.agent().scheduler.capacity, now)),
             problem=self.images.failure(name) or stopped or no_room or self.revisions.problem(name),
+            machine=stop.machine if stop and stopped else "",
         )
 
     async def _check(self, now: float) -> None:
@@ -105,9 +112,7 @@ class Rollouts(msgspec.Struct):
             stop, revision = self._stops.get(target.name), target.definition.revision
             stop = stop if stop and stop.revision == revision else None
             if target.rollout.is_stopped and target.rollout.row(target.local, now).stopped:
-                stops[target.name] = _Stop(
-                    revision, stop.problem if stop else await self._explain(target), now
-                )
+                stops[target.name] = replace(stop or await self._explain(target), seen_at=now)
             elif stop and target.rollout.is_active and now < stop.seen_at + RECOVERY_SECONDS:
                 stops[target.name] = stop
         self._stops = stops
@@ -119,23 +124,42 @@ class Rollouts(msgspec.Struct):
         for name in self.revisions.targets:
             yield from (self.images.failure(name), self.revisions.problem(name))
 
-    async def _explain(self, target: ScheduledTarget) -> Problem:
-        name, local = target.name, target.local
-        error = f": {local.not_made}" if local.not_made_seconds else ""
-        if not error and (last := await self._last_failure(target)):
-            end = describe_end(last, self.agent().settings.factory, stays=target.definition.is_long_running)
-            error = f": {end}"
+    async def _explain(self, target: ScheduledTarget) -> _Stop:
+        name, revision, fault = target.name, target.definition.revision, target.rollout.fault
+        cause, machine = await (self._fault(fault) if fault else self._crash(target))
         remedy = (
             f"roll back with `vacnet config push --undo`, or try again with `vacnet target restart {name}`"
         )
-        text = f"the rollout of {name} has stopped, because its new machines keep failing{error}"
-        return TargetProblem("rollout.stopped", text, remedy, target=name)
+        if fault and fault.concern is Concern.NO_REPORT:
+            remedy += "; if the workers only start slowly, raise fizzle_seconds first"
+        text = f"the rollout of {name} has stopped, because its new {cause}"
+        return _Stop(revision, TargetProblem("rollout.stopped", text, remedy, target=name), machine)
+
+    async def _fault(self, fault: Fault) -> tuple[str, str]:
+        """Return the cause, and the id of the machine."""
+        ids = [one.spec.id for one in self.revisions.manager.live() if one.spec.uuid == fault.uuid]
+        ids = ids or [row.id for row in await self._ended() if row.uuid == fault.uuid]
+        if not ids:
+            return f"workers {describe_fault(fault)}", ""
+        logs = f"`vacnet logs {ids[0]} --factory {self.agent().settings.factory}` shows its output"
+        return f"workers {describe_fault(fault)} ({logs})", ids[0]
+
+    async def _crash(self, target: ScheduledTarget) -> tuple[str, str]:
+        if target.local.not_made_seconds:
+            return f"machines keep failing: {target.local.not_made}", ""
+        if (last := await self._last_failure(target)) is None:
+            return "machines keep failing", ""
+        end = describe_end(last, self.agent().settings.factory, stays=target.definition.is_long_running)
+        return f"machines keep failing: {end}", last.id
+
+    async def _ended(self) -> Sequence[MachineRecord]:
+        with suppress(RecordError):  # reported by the record itself
+            return await self.revisions.record.recent(MACHINES_READ)
+        return ()
 
     async def _last_failure(self, target: ScheduledTarget) -> MachineRecord | None:
         """Return the last successor that ended with an error or, if none did, by itself."""
-        ended, since = [], self.revisions.targets[target.name].revised_at
-        with suppress(RecordError):  # reported by the record itself
-            ended = await self.revisions.record.recent(MACHINES_READ)
+        since, ended = self.revisions.targets[target.name].revised_at, await self._ended()
         own = (row for row in ended if row.target == target.name and row.created_boot >= since)
         failed = [row for row in own if not read_outcome(row).stopped]
         return min(failed, key=lambda row: row.outcome_kind != Kind.ERROR, default=None)

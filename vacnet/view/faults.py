@@ -1,0 +1,35 @@
+"""The counts by which a new worker that keeps running has failed its trial."""
+
+from __future__ import annotations
+
+from vacnet.agent.long_running.trials import Fault
+from vacnet.api.concerns import FAULTS
+from vacnet.gossip.evidence_rows import Concern
+from vacnet.quantities import plural
+
+
+def describe_fault(fault: Fault) -> str:
+    """Return the rest of a sentence that begins with "its new workers"."""
+    return f"{FAULTS[fault.concern.word]}: {_counts(fault)}"
+
+
+def _counts(fault: Fault) -> str:
+    old, seconds = fault.old, f"{fault.seconds:.0f} s"
+    if fault.concern is Concern.NO_REPORT:
+        others = (
+            f"{old.reporting} of {plural(old.count, 'old worker')} did" if old.count else "the old ones did"
+        )
+        return f"one has not reported for {seconds}, but {others}"
+    if fault.concern is Concern.NO_JOBS:
+        others = f"the old ones took {fault.old_jobs}" if old.count else "jobs were waiting"
+        return f"one has taken no job in {seconds}, while {others}"
+    if fault.concern is Concern.HEALTH:
+        others = (
+            f", but {old.healthy} of {plural(old.count, 'old worker')} passed theirs" if old.healthy else ""
+        )
+        return f"one is unhealthy{others}"
+    new, before = fault.compared.new, fault.compared.old
+    others = (
+        f"{before.failed} of {before.ended} in old ones" if before.ended else "the last old ones succeeded"
+    )
+    return f"{new.failed} of {plural(new.ended, 'job')} failed in new workers, and {others}"
