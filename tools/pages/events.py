@@ -63,6 +63,7 @@ WORDS: Mapping[str, str] = {
     "factory.started": "The factory is ready. The event shows its paths and addresses.",
     "factory.stopped": "The factory is exiting. Its machines keep running.",
     "factory.undrained": "A command or a reboot ended the drain of this host.",
+    "files.not-copied": "A worker did not get its own copy of its files, so it sees edits on this host.",
     "gossip.dropped": "The kernel dropped gossip datagrams, because the factory did not read them in time.",
     "gossip.other-version": "Another factory uses an incompatible version of the gossip protocol.",
     "gossip.small-buffer": "The kernel granted a smaller receive buffer than requested.",

@@ -167,6 +167,12 @@ def test_an_old_tree_stays_as_it_is_while_a_process_works_in_it(site):
     assert trees(second) == ["6", "7"]
 
 
+def test_old_trees_stay_if_the_processes_of_other_users_are_hidden(site, monkeypatch):
+    monkeypatch.setattr(old_trees, "FIRST_MOUNTS", "/proc/0/mountinfo")  # as with hidepid
+    assert [site.deploy(number) for number in (2, 3, 4)] == [{}] * 3
+    assert trees(site.hosts[1]) == ["0", "1", "2", "3"]
+
+
 def test_an_old_tree_stays_if_a_file_was_saved_in_it(site):
     second = site.hosts[1]
     assert site.push() == site.deploy(2) == {}

@@ -30,6 +30,7 @@ from vacnet.drivers.apptainer.checks import HOME, container_launch
 from vacnet.drivers.apptainer.image_config import ImageConfig, read_image_config
 from vacnet.drivers.apptainer.images import ApptainerImages, FindFile, tmpdir
 from vacnet.drivers.base import launch_of, payload_variables, shorten
+from vacnet.drivers.file_copies import with_mounts_copied
 from vacnet.drivers.gpus import Gpus, Maker
 from vacnet.drivers.host import CVMFS, FUSE, check_cvmfs_in_time, host_directories
 from vacnet.drivers.process.driver import ProcessDriver
@@ -127,7 +128,8 @@ class ApptainerDriver(ProcessDriver):
             if spec.gpus
             else None
         )
-        command = build_command(spec, self._program, image, gpus, found.user_name)
+        inside = await with_mounts_copied(spec, self._site_files)
+        command = build_command(inside, self._program, image, gpus, found.user_name)
         command = _with_own_name(replace(command, stop_signal=config.stop_signal), spec)
         return command if launch is NO_LAUNCH else _with_launch(command, spec.target, launch, config)
 

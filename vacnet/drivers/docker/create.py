@@ -29,6 +29,7 @@ from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import payload_variables
 from vacnet.drivers.docker.log_driver import FILES, log_options
 from vacnet.drivers.docker.pull import image_reference
+from vacnet.drivers.file_copies import as_originals
 from vacnet.drivers.host import CVMFS, FUSE, host_directories
 from vacnet.drivers.process.limits import PERIOD_MICROSECONDS
 from vacnet.machines.environment import NO_LAUNCH, Launch, public_command
@@ -207,7 +208,9 @@ class ContainerPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     def command_line(self) -> str:
         """Return the ``docker run`` command that creates the same container. It contains no secrets."""
-        arguments = [word for option in _options(self) for word in option.arguments]
+        arguments = [
+            as_originals(word, self.spec.directory) for option in _options(self) for word in option.arguments
+        ]
         return shlex.join(["docker", "run", "--detach", *arguments, self.image, *self.command])
 
 

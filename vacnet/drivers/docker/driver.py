@@ -52,6 +52,7 @@ from vacnet.drivers.docker.status import (
     parse_container,
 )
 from vacnet.drivers.engine import PAUSED, EngineDriver, Stuck
+from vacnet.drivers.file_copies import COPIES
 from vacnet.drivers.host import CVMFS
 from vacnet.drivers.process.leaving import POLL_SECONDS, signal_number
 from vacnet.machines import directory
@@ -131,6 +132,7 @@ class DockerDriver(EngineDriver[Container]):
     def use(self, settings: Settings) -> None:
         """Use new settings for containers that start later. The engine stays the same."""
         self.pulls.settings = settings.docker
+        self._starter.site_files = settings.files_directory
         self._starter.log_driver.factory_sends_to_journal = settings.factory.output_to_journal
 
     async def _check(self) -> None:
@@ -266,8 +268,9 @@ class DockerDriver(EngineDriver[Container]):
         self._checks.drop(container.id)
 
     async def _remove_files(self, machine_id: str) -> None:
-        with suppress(OSError):  # tried again when the machine's directory expires
-            await asyncio.to_thread(directory.remove, self._machines / machine_id / TMP_BINDS)
+        for name in (COPIES, TMP_BINDS):
+            with suppress(OSError):  # tried again when the machine's directory expires
+                await asyncio.to_thread(directory.remove, self._machines / machine_id / name)
 
     async def _clean_up(self, machine_id: str) -> None:
         self._monitor.drop(machine_id)

@@ -44,6 +44,7 @@ from vacnet.drivers.docker.create import ContainerPlan
 from vacnet.drivers.docker.log_driver import FILES, HostLogDriver
 from vacnet.drivers.docker.pull import ImagePulls, image_reference
 from vacnet.drivers.docker.status import INSPECT_SECONDS, Container, parse_container
+from vacnet.drivers.file_copies import with_mounts_copied
 from vacnet.drivers.local_addresses import refuse_local_image
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import NameTakenError, UnavailableError
@@ -73,6 +74,7 @@ class ContainerStarter:
         self._pulls = pulls
         self._cvmfs = cvmfs
         self.files = HangSafeReader(client.timeouts.ask_seconds)
+        self.site_files = ""
         self.log_driver = HostLogDriver(client)
         self._can_limit_layers: bool | None = None
         """Whether the engine can limit the size of writable layers; None if not known yet."""
@@ -104,6 +106,7 @@ class ContainerStarter:
         if always_pulls:
             await self._pulls.refresh(image_reference(spec.target.root_image))
         launch = await launch_of(spec, self.files)
+        spec = await with_mounts_copied(spec, self.site_files)
         try:
             return await self._run_with_any_log_driver(spec, launch)
         except RefusalError as refusal:

@@ -6,6 +6,7 @@ import shlex
 from itertools import pairwise
 from pathlib import Path
 
+from vacnet.drivers.file_copies import as_originals
 from vacnet.drivers.process.hosts_file import HOSTS
 from vacnet.drivers.process.layer import own_copy
 from vacnet.drivers.process.limits import SYSTEM, TMP, UNPACKED
@@ -43,7 +44,7 @@ def equivalent_command(plan: Plan) -> str:
         *([["install", "-D", "-m", "644", str(HOSTS), hosts]] if needs_hosts else []),
         ["install", "-d", *owner, plan["scratch"], f"{home}/{TMP}", *unpacked, *own],
         ["cd", plan["scratch"]],
-        [*become, "env", "-i", *variables, *plan["arguments"]],
+        [*become, "env", "-i", *variables, *(as_originals(word, home) for word in plan["arguments"])],
     )
     return f"M={shlex.quote(home)}; {' && '.join(_quote_arguments(arguments, home) for arguments in steps)}"
 

@@ -42,6 +42,7 @@ from vacnet.drivers.process.fork_client import ForkServer
 from vacnet.drivers.process.ordinary import keeps_home
 from vacnet.drivers.process.plan import EngineFolder, Plan
 from vacnet.drivers.process.prepare import Capabilities, Command
+from vacnet.drivers.process.site_files import keep_files
 from vacnet.machines.driver import (
     CheckResult,
     MachineStatus,
@@ -91,6 +92,7 @@ class ProcessDriver:
         """What was found last. Its cgroups are the same for all targets."""
         self._found: dict[ProcessSettings, Capabilities] = {}
         self._targets_have_own = self._offers_gpus = False
+        self._site_files = ""
         self._fork_server = ForkServer()
         self._exits = Exits(self._describe)
         self._with_folder = set[str]()
@@ -109,6 +111,7 @@ class ProcessDriver:
             self._found.clear()
         self._settings = settings.process
         self._targets_have_own = settings.has_own_process_settings
+        self._site_files = settings.files_directory
         self._offers_gpus = settings.factory.gpus > 0
 
     async def probe(self) -> Problem | None:
@@ -181,11 +184,13 @@ class ProcessDriver:
         capabilities = await self._capabilities_for(spec.target)
         await prepare.check_mount_points(spec.target, capabilities, self._files)
         launch = await launch_of(spec, self._files)
-        keeps = await keeps_home(capabilities.view_of(spec.target), capabilities.account, self._files)
+        view = capabilities.view_of(spec.target)
+        keeps = await keeps_home(view, capabilities.account, self._files)
+        kept = await keep_files(spec, view, self._site_files)
         return await self._files.run(
             f"the program or interpreter of target {spec.target.name}",
             lambda: prepare.build_command(
-                spec, capabilities, launch, offers_gpus=self._offers_gpus, keeps_home=keeps
+                spec, capabilities, launch, offers_gpus=self._offers_gpus, keeps_home=keeps, kept=kept
             ),
         )
 

@@ -85,10 +85,10 @@ def _own_folder(spec: Spec, uid: int, folder: Path, named: list[Path], hidden: l
     own = own_copy(spec.directory, folder)
     arguments = ["--bind", str(own), str(folder)]
     entries = islice(_entries(folder, uid), LINKS_MAX)
-    links = {own / entry.name: _link_for(entry) for entry in entries}
+    links = {own / entry.name: link_for(entry) for entry in entries}
     for top in sorted({folder / path.parts[0] for path in _below(folder, named + hidden)}):
         if top.is_symlink():
-            links[own / top.name] = _link_for(top)
+            links[own / top.name] = link_for(top)
         else:
             links.pop(own / top.name, None)
             arguments += ["--ro-bind-try", str(top), str(top)]
@@ -113,7 +113,7 @@ def _entries(folder: Path, uid: int) -> Iterator[Path]:
                     yield Path(entry)
 
 
-def _link_for(entry: Path) -> str:
+def link_for(entry: Path) -> str:
     """Return where the link for an entry leads. A link is copied, so that it also leads into mounts."""
     try:
         return str(entry.readlink())

@@ -26,6 +26,7 @@ from vacnet.config.model import Model, Target
 from vacnet.config.sections import ProcessSettings
 from vacnet.disk import write_atomically
 from vacnet.drivers.base import HangSafeReader, payload_variables
+from vacnet.drivers.file_copies import COPIES, with_copies
 from vacnet.drivers.gpus import NONE_VISIBLE
 from vacnet.drivers.host import host_directories, permits
 from vacnet.drivers.process import limits, processes
@@ -49,6 +50,7 @@ from vacnet.drivers.process.sandbox import (
     sandbox_remedy,
 )
 from vacnet.drivers.process.services.planning import plan_services, services_layer
+from vacnet.drivers.process.site_files import NOTHING_KEPT, KeptFiles
 from vacnet.machines.directory import remove
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import NO_LAUNCH, SYSTEM_PATH, Launch, public_command
@@ -316,6 +318,7 @@ def build_command(
     *,
     offers_gpus: bool = False,
     keeps_home: bool = False,
+    kept: KeptFiles = NOTHING_KEPT,
 ) -> Command:
     """Return the command of a plain process. If the factory `offers_gpus`, only their machines may use them.
 
@@ -336,13 +339,12 @@ def build_command(
     account = account_inside(on_host, on_host.home if keeps_home else home) if bwrap else on_host
     devices, own_gpus = gpu_access(spec.gpus, capabilities.user, sandboxed=bool(bwrap))
     gpu_variables = own_gpus or (NONE_VISIBLE if offers_gpus and not bwrap else {})
-    layer = (
-        devices + ordinary_layer(spec, view, account, (program[0], launch.directory)) if bwrap else Layer()
-    )
-    layer = services_layer(spec) + layer
+    used = program[0], launch.directory, kept.settings_directory
+    layer = devices + ordinary_layer(spec, view, account, used) + kept.layer if bwrap else Layer()
+    layer, inside = services_layer(spec) + layer, with_copies(spec, kept.copies)
 
     def in_sandbox(directory: str, *more: str) -> list[str]:
-        return sandbox_arguments(bwrap, spec, state, directory, [*more, *layer.arguments]) if bwrap else []
+        return sandbox_arguments(bwrap, inside, state, directory, [*more, *layer.arguments]) if bwrap else []
 
     command = Command(
         arguments=[*in_sandbox(target.working_directory), *(public_command(target) or program)],
@@ -479,7 +481,7 @@ def _make_folders(directory: Path, user: User | None, more: list[Path]) -> None:
 
 
 def remove_leftovers(directory: Path) -> None:
-    """Remove what nobody needs after the end of a payload: its own folders and the unpacked image."""
-    for name in (SCRATCH, TMP, SYSTEM, UNPACKED):
+    """Remove what nobody needs after the end of a payload: its own folders, copies and unpacked image."""
+    for name in (SCRATCH, TMP, SYSTEM, UNPACKED, COPIES):
         with contextlib.suppress(OSError):
             remove(directory / name)

@@ -112,10 +112,14 @@ def find_unlistable(user: User | None, point: Path, covered: Iterable[Path]) -> 
     above = point.resolve().parents
     if not own.isdisjoint(above):
         return []
-    return [folder for folder in above if _may(user, folder, os.X_OK) and not _may(user, folder, os.R_OK)]
+    return [
+        folder
+        for folder in above
+        if mode_allows(user, folder, os.X_OK) and not mode_allows(user, folder, os.R_OK)
+    ]
 
 
-def _may(user: User | None, folder: Path, access: int) -> bool:
+def mode_allows(user: User | None, folder: Path, access: int) -> bool:
     if user is None:
         return os.access(folder, access)
     return is_dir(folder) and permits(folder.stat(), user["uid"], (user["gid"], *user["groups"]), access)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from urllib.parse import unquote, urlsplit
 
 import msgspec
@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from vacnet.config.digest import changed_fields, content_digest
 from vacnet.config.model import PROXY_OPTION, Model, Target
 from vacnet.config.site import Settings
+from vacnet.drivers.file_copies import named_paths
 from vacnet.fetch.user_data import is_local
 from vacnet.fetch.x509_proxy import signer_paths
 from vacnet.machines.environment import possible_files
@@ -97,7 +98,7 @@ def sources_of(target: Target, site_files: str, credentials: Iterable[str] = ())
     inserted = {key: _path(target, name) for key, name in sorted(target.user_data_files.items())}
     inserted.pop(PROXY_OPTION, None)
     variables = tuple(map(str, possible_files(target))) if target.environment_file else ()
-    named = [path for path in _named_paths(target) if f"{path}/".startswith(f"{site_files}/")]
+    named = [path for path in named_paths(target) if f"{path}/".startswith(f"{site_files}/")]
     places = (
         *(Source(f"file {key}", path, is_needed=True, is_shared=False) for key, path in inserted.items()),
         *(Source("variables", path, is_shared=False) for path in variables),
@@ -125,11 +126,3 @@ def _local_image(target: Target) -> str:
     return (
         _path(target, image) if is_file and target.machine_model not in {Model.DOCKER, Model.PROCESS} else ""
     )
-
-
-def _named_paths(target: Target) -> Iterator[str]:
-    """Yield the paths on this host that a target's command and mounts name."""
-    words = [mount.partition(":")[0] for mount in target.mounts]
-    if target.machine_model is Model.PROCESS:
-        words += [target.working_directory, target.container_command, *target.command]
-    return (os.path.normpath(word) for word in words if word.startswith("/"))

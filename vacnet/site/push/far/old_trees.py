@@ -17,6 +17,7 @@ from vacnet.site.push.far.layout import CONTENTS, KEEP, ORDER, RETIRED, current_
 
 ABANDONED_SECONDS = 3600
 """A staged tree that is older belongs to a push that was killed."""
+FIRST_MOUNTS = "/proc/1/mountinfo"
 _TREE_NAME = re.compile(r"[0-9]+-[0-9a-f]{12}")
 
 
@@ -64,6 +65,8 @@ def _trees(config: Path) -> list[Path]:
 
 def _in_use(names: Collection[str]) -> set[str]:
     """Return the trees in which a process has its working directory, or from which anything is mounted."""
+    if not os.access(FIRST_MOUNTS, os.R_OK):  # /proc hides other users' processes, which may be workers
+        return set(names)
     places: set[bytes] = set()
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
