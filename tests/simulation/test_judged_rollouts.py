@@ -1,10 +1,11 @@
 """A new version is judged by what its workers do, in comparison with the old ones."""
 
 import math
-import re
 
 import pytest
 
+from tests import wording
+from tests.simulation import good_rollouts
 from tests.simulation.deployed_site import BROKEN, NEW, NO_JOBS, OLD
 from tests.simulation.judged_site import DEAF, FAILS, HANGS, HANGS_IN_JOB, UNHEALTHY, JudgedSite
 from vacnet.gossip.evidence_rows import Concern
@@ -59,9 +60,8 @@ def test_a_rollout_waits_for_long_first_jobs_and_says_so(monkeypatch):
     while NEW not in site.serving():
         site.watch(1)
     assert site.watch(200).count(OLD) == 11
-    assert (
-        said(site) == "11 outdated machines to replace; waiting for the first jobs of the new workers to end"
-    )
+    assert site.waits_for is Concern.FIRST_JOBS
+    wording.check(said(site))
     assert site.watch(800).count(OLD) < 11
 
 
@@ -103,31 +103,28 @@ def test_a_host_whose_jobs_fail_anyway_does_not_stop_a_good_version(monkeypatch)
 
 # --- bad versions -----------------------------------------------------------------------------------------
 
-BAD = {
-    HANGS: r"never report to the broker: one has not reported for 75 s, but 11 of 11 old workers did",
-    DEAF: r"take no jobs: one has taken no job in 75 s, while the old ones took \d+",
-    FAILS: r"fail more jobs .*: (\d+) of \1 jobs failed in new workers, and 0 of \d+ in old ones",
-    UNHEALTHY: r"fail their health check: one is unhealthy, but 11 of 11 old workers passed theirs",
-}
+BAD = {HANGS: Concern.NO_REPORT, DEAF: Concern.NO_JOBS, FAILS: Concern.FAILED_JOBS, UNHEALTHY: Concern.HEALTH}
 
 
 @pytest.mark.parametrize("version", BAD)
 def test_a_bad_version_that_keeps_running_is_stopped_and_costs_one_worker(monkeypatch, version):
     site = JudgedSite(monkeypatch, check="image" if version == UNHEALTHY else None)
     assert site.roll_out(version) < 120
-    assert re.fullmatch(BAD[version], message(site))
+    assert site.fault is BAD[version]
+    site.watch(3)
+    wording.check(f"{said(site)}\n{message(site)}")
     site.watch(600)
     assert (site.is_stopped, site.fewest) == (True, 11)
     assert site.roll_out(OLD) < 60
     assert site.serving() == [OLD] * 12
 
 
-@pytest.mark.parametrize(("version", "fault"), [(HANGS, 1), (DEAF, 2), (FAILS, 4)])
-def test_a_bad_version_fails_although_it_has_replaced_the_only_worker(monkeypatch, version, fault):
+@pytest.mark.parametrize("version", [HANGS, DEAF, FAILS])
+def test_a_bad_version_fails_although_it_has_replaced_the_only_worker(monkeypatch, version):
     site = JudgedSite(monkeypatch, 1, 1)
     site.roll_out(version)
     site.watch(300)
-    assert site.fault is Concern(fault)
+    assert site.fault is BAD[version]
 
 
 def test_a_version_that_fails_jobs_gets_no_more_of_them(monkeypatch):
@@ -200,3 +197,10 @@ def test_one_crash_soon_after_a_quick_rollout_is_no_failed_rollout(monkeypatch):
     node = site.nodes[0]
     node.end_machine(next(iter(node.workers)), "700 crashed", 30)
     assert not any(site.watch(1) and site.is_stopped for _ in range(200))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(0, 500, 50))
+def test_no_good_version_is_stopped_on_unkind_sites(first):
+    ends = {seed: good_rollouts.roll_out(seed)[1] for seed in range(first, first + 50)}
+    assert {seed: end for seed, end in ends.items() if end != "done"} == {}

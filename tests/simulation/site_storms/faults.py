@@ -34,7 +34,7 @@ class Kind(enum.StrEnum):
     WAKES = "wakes"
     EDIT = "edit"
     BROKEN_VERSION = "broken-version"
-    """A new revision whose machines crash after some seconds. The end of the fault is its undo."""
+    """A new revision whose machines crash after some seconds, or have a `Flaw`. Its end is the undo."""
     RESTART = "restart"
     TARGET_REMOVED = "target-removed"
     HOST_RESIZED = "host-resized"
@@ -50,6 +50,15 @@ class Kind(enum.StrEnum):
     SPLIT = "split"
     LOSS = "loss"
     OLD_RULES = "old-rules"
+
+
+class Flaw(enum.StrEnum):
+    """What is wrong with a broken version whose workers keep running."""
+
+    HANGS = "hangs"
+    DEAF = "deaf"
+    FAILS_JOBS = "fails-jobs"
+    UNHEALTHY = "unhealthy"
 
 
 class Fault(msgspec.Struct, frozen=True):

@@ -137,7 +137,7 @@ class Rollouts(msgspec.Struct):
 
     async def _fault(self, fault: Fault) -> tuple[str, str]:
         """Return the cause, and the id of the machine."""
-        ids = [one.spec.id for one in self.revisions.manager.live() if one.spec.uuid == fault.uuid]
+        ids = [one.id for one in self.revisions.manager.live() if one.uuid == fault.uuid]
         ids = ids or [row.id for row in await self._ended() if row.uuid == fault.uuid]
         if not ids:
             return f"workers {describe_fault(fault)}", ""
