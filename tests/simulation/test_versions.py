@@ -183,12 +183,12 @@ def test_a_host_that_was_left_out_starts_workers_for_jobs_and_they_pass_no_trial
     assert not any(row.passed or row.has_run for row in site.rows())
 
 
-def test_jobs_do_not_wait_for_the_room_that_a_long_job_is_vacating(monkeypatch):
+def test_jobs_wait_only_briefly_for_the_room_that_a_long_job_is_vacating(monkeypatch):
     site = site_of(monkeypatch, 2, 1, "jobs = [[0, 1], [0.07, 1]]\nwork_seconds = 100000")
     (full,) = (node for node in site.nodes if app(node).local.unfinished())
     push(site, NEW, [full])
-    assert site.watch(40) == []
-    assert site.watch(40) == [OLD]
+    assert site.watch(75) == []  # the second job has come after 52 s
+    assert site.watch(25) == [OLD]
 
 
 # --- hosts that have missed a push --------------------------------------------------------------------------

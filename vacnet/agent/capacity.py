@@ -68,6 +68,8 @@ class ScheduledTarget(msgspec.Struct):
     rollout: OwnRollout = msgspec.field(default_factory=OwnRollout)
     missed_push: MissedPush | None = None
     """The push without which this host starts no machines of it."""
+    leaver_awaited_since: float = math.inf
+    """Since when this host has left waiting jobs to the successor of a worker that is still there."""
     offered: bool = True
     """Whether the settings offer it. If not, it stays only until its last machine has ended."""
     drawn_at: float = -math.inf

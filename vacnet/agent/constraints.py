@@ -165,7 +165,7 @@ CONSTRAINTS: Mapping[Rule, Callable[[StartCheck], object]] = {
     Rule.LOCAL_SUSPECT: _is_suspect,
     Rule.LOCAL_BACK_OFF: _is_paused_here,
     Rule.LOCAL_DRAINED: lambda check: check.now < check.local.emptied_until,
-    Rule.VERSION_OLD: lambda check: leaves_successors_to_others(check.target),
+    Rule.VERSION_OLD: lambda check: leaves_successors_to_others(check.target, check.now),
     Rule.CAP_FACTORY: _is_at_host_cap,
     Rule.CAP_SPACE: _is_at_space_cap,
     Rule.QUOTA_UNKNOWN: Blocked(Rule.QUOTA_UNKNOWN),

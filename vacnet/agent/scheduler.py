@@ -232,7 +232,7 @@ class Scheduler:
             switched = target.switch_queue(self.host, self.rules, now)
             if switched or now >= min(target.space.next_update(now), target.local.queue.due):
                 self._update(target, now)
-        review_versions(self.in_turn(), self.host, members)
+        review_versions(self.in_turn(), self.host, members, now)
         self._review_fitness(members, now)
         self.memory.review(members, self.space_capacity, now)
         self._review_rollouts(now)

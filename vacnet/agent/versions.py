@@ -6,6 +6,7 @@ missed a push does it start none. `docs/development/decisions/versions.md` has t
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
@@ -21,8 +22,13 @@ if TYPE_CHECKING:
     from vacnet.agent.members import CountedMembers
     from vacnet.agent.readiness import Host
 
+LEAVER_SECONDS = 30.0
+"""Jobs wait so long for the successor of a worker that is still finishing its job. Then an old one starts."""
 
-def review_versions(targets: Iterable[ScheduledTarget], host: Host, members: CountedMembers) -> None:
+
+def review_versions(
+    targets: Iterable[ScheduledTarget], host: Host, members: CountedMembers, now: float
+) -> None:
     """Note for which targets this host is behind, and which of them wait for a push that it has missed."""
     missed = None
     for target in targets:
@@ -32,10 +38,17 @@ def review_versions(targets: Iterable[ScheduledTarget], host: Host, members: Cou
             own.vacancies or any(map(own.is_outdated, target.local.unfinished()))
         )
         target.missed_push = None
+        is_waiting = own.stands_by and _jobs_wait_for_leaver(target)
+        target.leaver_awaited_since = min(target.leaver_awaited_since, now) if is_waiting else math.inf
         if own.is_behind:
             missed = _missed_pushes(host, members) if missed is None else missed
             if missed and _runs_elsewhere(target, includes):
                 target.missed_push = min(missed, key=lambda one: (-one.generation, one.factory))
+
+
+def _jobs_wait_for_leaver(target: ScheduledTarget) -> bool:
+    sums = target.space.replacement
+    return target.demand.waiting > 0 and sums.outdated > sums.outdated_serving
 
 
 def _missed_pushes(host: Host, members: CountedMembers) -> list[MissedPush]:
@@ -64,15 +77,14 @@ def runs_version(target: ScheduledTarget, capacity: Capacity) -> bool:
     return is_fit and placement.fits(target.definition, capacity.whole()) > 0
 
 
-def leaves_successors_to_others(target: ScheduledTarget) -> bool:
+def leaves_successors_to_others(target: ScheduledTarget, now: float) -> bool:
     """Return whether this host is behind, and all that is missing are workers of the new version."""
     space, sums = target.space, target.space.replacement
     if not (target.rollout.stands_by and sums.is_active) or sums.is_stopped:
         return False
     if not target.definition.is_long_running:
         return not target.demand.waiting
-    # Vacated room is for a successor, but jobs do not wait until a long job has ended there.
-    is_room_late = target.demand.waiting > 0 and sums.outdated > sums.outdated_serving
+    is_room_late = now >= target.leaver_awaited_since + LEAVER_SECONDS
     missing = space.source.plan(space.status, Replacement(), Situation()).slots_missing
     return missing <= (0 if is_room_late else sums.slots_vacated)
 
