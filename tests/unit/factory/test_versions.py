@@ -1,5 +1,7 @@
-"""Which push has last changed a target, and the trials that `--wait` orders."""
+"""Which push has last changed what a target runs."""
 
+import os
+import time
 from contextlib import asynccontextmanager
 
 import msgspec
@@ -31,7 +33,7 @@ class Factory:
 
     def push(self, generation):
         (self.host.config / CURRENT).mkdir(parents=True, exist_ok=True)
-        push = Push(generation=generation, id=f"{generation:016}", time=0, author="")
+        push = Push(generation=generation, id=f"{generation:016}", time=0, author="", switched_at=time.time())
         (self.host.config / CURRENT / RECORD).write_bytes(msgspec.json.encode(push))
 
     def version(self, target="shop"):
@@ -82,6 +84,18 @@ async def test_a_push_does_not_count_until_it_is_read(factory):
         assert [factory.version(), factory.version()] == [NO_VERSION] * 2
         (factory.host.folder / "run").write_text("two")
         assert await factory.settled() == pushed(1, 1)
+
+
+async def test_an_edit_right_after_a_push_counts_as_a_change_by_the_next_one(factory):
+    async with factory.running():
+        factory.push(1)
+        (factory.host.folder / "run").write_text("two")
+        os.utime(factory.host.folder / "run", (time.time() + 1,) * 2)
+        await factory.settled()
+        factory.push(2)
+        assert await factory.settled() == pushed(2, 2)
+        factory.push(3)
+        assert await factory.settled() == pushed(2, 3)
 
 
 async def test_an_edit_ceases_to_count_when_it_is_taken_back_or_restarted(factory):

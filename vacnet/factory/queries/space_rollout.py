@@ -140,8 +140,8 @@ class RolloutQuery(msgspec.Struct):
     def _is_involved(self, name: str, target: ScheduledTarget | None, now: float) -> bool:
         answers = self._answers.get(name, {}).values()
         if self.trials is not None:
-            is_untried = any(one.is_latest for one in answers) and not any(one.has_run for one in answers)
-            if name in self.trials.ordered or (is_untried and target and target.definition.is_long_running):
+            is_latest = any(one.is_latest for one in answers)
+            if name in self.trials.ordered or (is_latest and target and target.definition.is_long_running):
                 return True
         return (target is not None and _is_under_way(target, now)) or any(
             one.problem or one.outdated or one.on_trial or self._is_recent(one) for one in answers

@@ -5,7 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
+from stat import S_ISREG
 
 import msgspec
 
@@ -15,10 +17,13 @@ from vacnet.factory.host import HostMonitor, boot_seconds
 from vacnet.factory.revisions.revision import TargetRevision
 from vacnet.factory.revisions.watch import Revisions
 from vacnet.host.pushes import read_push
+from vacnet.host.shared_files import walk
 
 RECORD_KEY = "versions"
 LOAD_SECONDS = 5.0
 """So long after a push, the factory has read the settings that it brought."""
+PATHS_MAX = 2000
+"""So many are looked at once after a push, `conf.d` first. That takes some milliseconds."""
 
 
 class _Pushed(msgspec.Struct, kw_only=True):
@@ -28,6 +33,8 @@ class _Pushed(msgspec.Struct, kw_only=True):
     generation: int
     contents: bytes
     changed_in: int = 0
+    may_be_edited: bool = False
+    """Whether `contents` may include an edit that came right after the push. If so, the next one counts."""
     edit: tuple[bytes, int] = (b"", 0)
     """Its present contents, and how often it had been restarted when it got them."""
 
@@ -43,6 +50,9 @@ class Versions(msgspec.Struct):
     _push: str | None = None
     _generation: int = 0
     _loaded_at: float = -math.inf
+    _switched_at: float = math.inf
+    _is_edited: bool | None = None
+    """Whether a file is newer than the push; None until a review needs to know."""
 
     async def load(self, config: Path) -> None:
         self._config = config
@@ -54,6 +64,7 @@ class Versions(msgspec.Struct):
         """Follow pushes and revisions, and tell the agent."""
         push, now = read_push(self._config), boot_seconds()
         push_id, self._generation = (push.id, push.generation) if push else ("", 0)
+        self._switched_at, self._is_edited = push.switched_at if push else math.inf, None
         if push_id != self._push:
             self._push, self._loaded_at = push_id, now + LOAD_SECONDS
         self.host.set_versions({name: self._follow(name, one, now) for name, one in self._revisions()})
@@ -86,11 +97,20 @@ class Versions(msgspec.Struct):
                 if is_edited
                 else versions.pushed(one.changed_in, one.generation)
             )
-        changed_in = self._generation if has_changed else one.changed_in
+        changed_in = self._generation if has_changed or one.may_be_edited else one.changed_in
         if revision.is_settled and revision.checked_at >= self._loaded_at:
             one.push, one.generation = self._push, self._generation
             one.contents, one.changed_in = contents, changed_in
+            one.may_be_edited = has_changed and self._was_edited_since_push()
         return versions.pushed(changed_in, self._generation if has_changed else one.generation)
+
+    def _was_edited_since_push(self) -> bool:
+        if self._is_edited is None:
+            self._is_edited = False
+            with suppress(OSError):
+                files = (one for _, one in islice(walk(self._config), PATHS_MAX) if S_ISREG(one.st_mode))
+                self._is_edited = any(one.st_mtime > self._switched_at for one in files)
+        return self._is_edited
 
     def _new(self, contents: bytes, now: float) -> _Pushed:
         """The targets that a factory has at its very first start are no change."""
