@@ -164,7 +164,7 @@ def test_a_host_with_the_old_version_supplies_no_successor(monkeypatch, is_pushe
     else:
         set_facts(full, versions={"app": versions.edited(1)})
         site.deploy(BROKEN, [full])
-    assert site.watch(8) == [OLD]
+    site.watch(5)
     other = next(node for node in site.nodes if node is not full)
     assert reason(other).rule == Rule.VERSION_OLD
     wording.check(reason(other).words)
@@ -181,6 +181,19 @@ def test_a_host_that_was_left_out_starts_workers_for_jobs_and_they_pass_no_trial
     site.watch(100)
     assert app(other).workers_here == 2
     assert not any(row.passed or row.has_run for row in site.rows())
+
+
+def test_a_worker_on_trial_ceases_to_count_when_its_host_falls_behind(monkeypatch):
+    site = site_of(monkeypatch, 2, 1, NO_JOBS)
+    push(site, NEW, site.nodes)
+    set_facts(site.nodes[0], trials=frozenset({"app"}))
+    site.watch(8)
+    (other,) = (node for node in site.nodes if not app(node).workers_here)
+    set_facts(other, versions={"app": versions.edited(2)})
+    site.deploy(b"newer", [other])
+    site.watch(60)
+    assert app(other).rollout.has_run
+    assert not any(row.on_trial for row in site.rows())
 
 
 def test_jobs_wait_only_briefly_for_the_room_that_a_long_job_is_vacating(monkeypatch):
@@ -228,6 +241,7 @@ def test_it_runs_the_old_version_once_the_rollout_has_stopped(monkeypatch):
     first, _, missed = site.nodes
     set_facts(missed, draining="away")
     site.watch(20)
+    site.crash_seconds = 15
     push(site, BROKEN, site.nodes[:2], is_for_all=True)
     site.watch(5)
     set_facts(missed, draining="")

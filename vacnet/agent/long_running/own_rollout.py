@@ -179,7 +179,7 @@ class OwnRollout(msgspec.Struct):
         if not (machine.is_serving or machine.is_idle) or machine.leave_by is not None:
             return False
         if trial := self._trials.get(machine.uuid):
-            return not trial.has_passed
+            return not (trial.has_passed or self.stands_by)
         is_doubted = self.is_active or (self.is_stopped and bool(self._failures))
         return is_doubted and self._is_current(machine) and now < passes_at(machine)
 
