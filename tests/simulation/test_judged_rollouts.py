@@ -85,6 +85,13 @@ def test_an_outage_that_fails_the_jobs_and_checks_of_all_workers_stops_nothing(m
     assert site.serving() == [NEW] * 12
 
 
+def test_an_outage_just_after_a_rollout_is_not_blamed_on_the_version(monkeypatch):
+    site = JudgedSite(monkeypatch, check="image")
+    site.roll_out(NEW)
+    site.outage = site.clock.now - 30, math.inf
+    assert not any(site.watch(1) and site.is_stopped for _ in range(200))
+
+
 def test_jobs_that_nobody_can_take_are_not_blamed_on_the_version(monkeypatch):
     site = JudgedSite(monkeypatch, 1, 4, "min_machines_running = 2\n", f"{NO_JOBS}\nstuck_jobs = 1")
     assert site.roll_out(NEW) < math.inf

@@ -163,7 +163,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "silent": ("workers", "those whose reports have ceased"),
         "quiet": ("workers", "those that report, but have had no job for half a minute"),
         "healthy": ("workers", "those that pass a health check"),
-        "unhealthy": ("workers", "those that fail one"),
+        "unhealthy": ("workers", "those that fail one, or failed one if the host has none any more"),
         "start_seconds": ("seconds", "the longest time that one has taken until its first report"),
         "did_report": ("", "whether any of the last ones on this host has ever reported"),
         "were_healthy": ("", "whether any of the last ones on this host passed a health check"),

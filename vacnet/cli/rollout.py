@@ -8,6 +8,7 @@ from collections.abc import Callable
 from vacnet.api.client import Client, ClientError, poll
 from vacnet.api.rollouts import SpaceRollout, TargetRollout
 from vacnet.cli import output
+from vacnet.cli.last_lines import print_last_lines
 from vacnet.command_errors import CommandError
 from vacnet.console import rollouts
 from vacnet.console.status_line import WaitingLine
@@ -61,7 +62,9 @@ def wait_for_rollout(
             if isinstance(answer, ClientError):
                 status = f"{answer}; trying again"
             elif problem := rollouts.failure(answer):
-                raise RolloutError(problem, next((one for one in answer.targets if one.problem), None))
+                if stopped := next((one for one in answer.targets if one.problem), None):
+                    print_last_lines(client, stopped)
+                raise RolloutError(problem, stopped)
             elif answer.is_over:
                 return answer
             else:

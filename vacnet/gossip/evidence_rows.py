@@ -63,12 +63,12 @@ class OldWorkers(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Those that report, but have had no job lately."""
     healthy: int = 0
     unhealthy: int = 0
+    """From here on, the fields describe the last ones that the host had."""
     start_seconds: int = 0
     """The longest time that one has taken until its first report."""
     did_report: bool = False
     were_healthy: bool = False
     did_succeed: bool = False
-    """These three hold for the last ones that the host had."""
 
 
 class Evidence(msgspec.Struct, frozen=True, kw_only=True, gc=False):

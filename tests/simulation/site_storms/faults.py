@@ -10,6 +10,7 @@ import msgspec
 from vacnet.agent.host_facts import EVERY_TARGET
 from vacnet.api.rules import Rule
 from vacnet.config.model import Model
+from vacnet.decide.versions import edited
 
 
 class Kind(enum.StrEnum):
@@ -101,6 +102,9 @@ def facts_of(fault, until):
     if fault.kind is Kind.HOST_TROUBLE:
         return troubles(fault.target, until)[fault.detail]
     return {
+        Kind.EDIT: {"versions": {fault.target: edited(0)}},
+        Kind.BROKEN_VERSION: {"versions": {fault.target: edited(1)}},
+        Kind.RESTART: {"trials": frozenset({fault.target})},
         Kind.DRAIN: {"draining": "new fans"},
         Kind.HOLD_HERE: {"holds": {fault.target: "held"}},
         Kind.UNHEALTHY: {"blocked": {Rule.HEALTH_FAILED: {fault.target: "exit code 1"}}},

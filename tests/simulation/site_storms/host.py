@@ -9,14 +9,14 @@ import msgspec
 from msgspec.structs import replace
 
 from tests.simulation.judge import Needs
-from tests.simulation.site_storms.faults import Kind
+from tests.simulation.site_storms.faults import Flaw, Kind
 from tests.simulation.world import FaultyNode
 from vacnet.agent import events, members, readiness
 from vacnet.agent.agent import Agent
 from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.members import RULE_VERSION
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
-from vacnet.agent.workers.news import WorkersReported
+from vacnet.agent.workers.news import Results, WorkerChecked, WorkersReported
 from vacnet.decide.placement import Allocation
 from vacnet.gossip.rows import initial_window
 from vacnet.machines.machine import RETRY_SECONDS_MAX, RETRY_SECONDS_MIN
@@ -144,6 +144,17 @@ class StormNode(FaultyNode, kw_only=True):
         if not has(Kind.SILENT_QUEUE):
             self._tell_later(seconds, replace(answer, waiting=None if has(Kind.FAILING_QUEUE) else count))
 
+    def _spoil(self, uuid, target, flaw):
+        if target.is_long_running:
+            self.workloads[target.name].flaws[self.workers[uuid]] = flaw
+        if target.is_long_running and flaw is Flaw.UNHEALTHY:
+            self.clock.after(20, self.tell, WorkerChecked(uuid, is_healthy=False))
+
+    def report_of(self, uuid):
+        report, workload = super().report_of(uuid), self.workloads[self.machines[uuid].target]
+        fails = report and workload.flaws.get(self.workers[uuid]) is Flaw.FAILS_JOBS
+        return replace(report, results=Results(failed=report.done)) if fails else report
+
     def _make(self, order):
         uuid, target = order.uuid, order.target
         last_retry = self.retry_seconds.pop(target.name, 0.0)
@@ -160,7 +171,10 @@ class StormNode(FaultyNode, kw_only=True):
             self.clock.after(
                 target.find_work_seconds, self._stop_if_idle, events.StopMachine(uuid, FOUND_NO_WORK)
             )
-        if broken := self.storm.suffer(Kind.BROKEN_VERSION, self.name, target.name):
+        broken = self.storm.suffer(Kind.BROKEN_VERSION, self.name, target.name)
+        if broken and isinstance(broken.detail, Flaw):
+            self._spoil(uuid, target, broken.detail)
+        elif broken:
             self.clock.after(broken.detail, self.end, uuid, "700 crashed")
         if self.storm.suffer(Kind.STOPS, self.name, target.name, times=8):
             self.clock.after(self.rng.uniform(0, 20), self.end, uuid, "", "stopped by an admin")

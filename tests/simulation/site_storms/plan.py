@@ -13,7 +13,7 @@ import msgspec
 import tomlkit
 from msgspec.structs import replace
 
-from tests.simulation.site_storms.faults import REPOSITORY, Fault, Kind, troubles
+from tests.simulation.site_storms.faults import REPOSITORY, Fault, Flaw, Kind, troubles
 from vacnet.agent.members import RULE_VERSION
 from vacnet.config.sections import GIB
 from vacnet.config.toml import SourceFile
@@ -25,7 +25,7 @@ HOUR, DAY = 3600, 86400
 DATAGRAM_HOSTS_MAX = 4
 JOBS_MAX = 150
 """For each target."""
-DEPLOYS_PART, RIVALS_PART, REPORTS_PART = 0.5, 0.4, 0.5
+DEPLOYS_PART, RIVALS_PART, REPORTS_PART, FLAWS_PART = 0.5, 0.4, 0.5, 0.6
 EXTRAS_PART = 0.2
 """So many storms have shared GPUs, so many epilogs, and so many hosts in reserve."""
 STOP_ALL_WORK = {
@@ -114,6 +114,7 @@ def draw(seed, pace=None):
             target.options.update(_program(extras, target.options))
     rivals = _rivals(extras, hosts, seconds) if pace is MINUTES else {}
     _let_workers_report(extras, (targets | rivals).values() if pace is MINUTES else ())
+    faults += _deploy_flaws(extras, targets, seconds) if pace is MINUTES else ()
     return Plan(
         seed=seed,
         seconds=seconds,
@@ -191,6 +192,15 @@ def _let_workers_report(rng, targets):
     for target in targets if rng.random() < REPORTS_PART else ():
         if "idle_seconds" in target.options and target.options.pop("work_command", None):
             target.options["queue"] = {"kind": "celery", "url": "redis://broker"}
+
+
+def _deploy_flaws(rng, targets, seconds):
+    """Yield versions that keep running but are bad, for targets whose workers report. They get jobs too."""
+    for name, target in targets.items():
+        if {"idle_seconds", "queue"} <= target.options.keys() and rng.random() < FLAWS_PART:
+            targets[name] = replace(target, arrivals=((0, between(rng, 10, JOBS_MAX)), *target.arrivals))
+            at = rng.uniform(0.2, 0.5) * seconds
+            yield Fault(Kind.BROKEN_VERSION, at, seconds, target.hosts, name, rng.choice(list(Flaw)))
 
 
 def _rivals(rng, hosts, seconds):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import vacnet
-from tests.simulation.site_storms.faults import Kind, facts_of
+from tests.simulation.site_storms.faults import Flaw, Kind, facts_of
 from tests.simulation.site_storms.plan import draw
 from tests.simulation.site_storms.run import COMMAND, failure_of
 from vacnet.agent.events import AgentSettings
@@ -59,6 +59,11 @@ def test_those_storms_have_every_kind_of_fault_on_sites_where_it_matters():
     assert any(plan.has_datagrams for plan in plans)
     options = {name for plan in plans for one in plan.targets.values() for name in one.options}
     assert {"spare_machines", "idle_seconds"} <= options
+
+
+def test_versions_with_every_flaw_are_drawn():
+    details = [fault.detail for seed in range(100) for fault in draw(seed).faults]
+    assert {one for one in details if isinstance(one, Flaw)} == set(Flaw)
 
 
 def attributes(tree):

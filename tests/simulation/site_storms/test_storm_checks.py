@@ -5,7 +5,7 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from tests.simulation.site_storms.faults import Fault, Kind
+from tests.simulation.site_storms.faults import Fault, Flaw, Kind
 from tests.simulation.site_storms.plan import HOUR, Plan, PlannedTarget
 from tests.simulation.site_storms.run import COMMAND, failure_of, narrowed
 from tests.simulation.site_storms.storm import Storm
@@ -137,6 +137,15 @@ def test_a_storm_passes_and_finds_a_bug_in_the_plan_for_workers(monkeypatch, fai
     Storm(storm).rage()
     monkeypatch.setattr(f"vacnet.agent.long_running.{rule}", broken)
     assert failure_of(storm).partition(":")[0] == failure
+
+
+def test_a_storm_passes_and_finds_that_a_version_which_hangs_has_replaced_workers(monkeypatch):
+    options = {name: value for name, value in WORKERS.items() if name != "work_command"}
+    options["queue"] = {"kind": "rq", "url": "redis://broker"}
+    storm = plan(replace(BROKEN, detail=Flaw.HANGS), jobs=100, life=10, seconds=400, **options)
+    Storm(storm).rage()
+    monkeypatch.setattr("vacnet.agent.long_running.concerns.explains_no_reports", lambda _: True)
+    assert failure_of(storm).partition(":")[0] == "retired without a replacement"
 
 
 def rivals(**options):

@@ -6,12 +6,13 @@ import math
 
 from tests.simulation.judge import needs_of
 from tests.simulation.site_storms.checks import require
-from tests.simulation.site_storms.faults import Kind
+from tests.simulation.site_storms.faults import Flaw, Kind
 from vacnet.agent import events
 from vacnet.agent.long_running.leaving import NOT_NEEDED, OLD, OUTDATED, STUCK
 
 CAP_SECONDS = 30.0
 """A lowered cap must be reached in this time."""
+HIDES_REPORTS = {Kind.FAILING_QUEUE, Kind.KILL, Kind.POWER_CUT, Kind.SPLIT, Kind.OLD_RULES, Kind.EDIT}
 
 
 def slots_of(workers):
@@ -103,8 +104,21 @@ class WorkerChecks:
         if target and target.revision != worker.definition.revision and node.facts.deadline_at is None:
             faults = [one for one in self.storm.active if one.kind is Kind.BROKEN_VERSION]
             lives = [one.detail for one in faults if one.target == target.name]
-            is_broken = self.storm.suffer(Kind.BROKEN_VERSION, node.name, target.name) and max(lives) <= 1
-            require(not is_broken, "retired without a replacement", node.name)
+            is_broken = self.storm.suffer(Kind.BROKEN_VERSION, node.name, target.name)
+            never_works = set(lives) == {1} or (
+                set(lives) == {Flaw.HANGS} and self._is_hang_seen(node, worker)
+            )
+            require(not (is_broken and never_works), "retired without a replacement", node.name)
+
+    def _is_hang_seen(self, node, worker):
+        """A hang shows only beside old workers that report, and in reports that are read."""
+        known = node.agent.scheduler.targets[worker.target]
+        began = min(one.at for one in self.storm.active if one.detail is Flaw.HANGS)
+        faults = (
+            one for one in self.storm.plan.faults if one.at <= self.storm.clock.now and one.until > began
+        )
+        is_hidden = any(one.kind in HIDES_REPORTS for one in faults)
+        return known.rollout.space_evidence.old.did_report and not is_hidden
 
     def _check_floor(self, target, worker, demand):
         """The floor may also be kept in slots, by fewer and larger workers."""

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from tests.simulation.site_storms.faults import Kind
+from tests.simulation.site_storms.faults import Flaw, Kind
 from vacnet.agent.workers.news import WorkerChecked
 from vacnet.simulate.jobs import LONGEST, SHORTEST
 from vacnet.simulate.payloads import Workload
@@ -39,6 +39,8 @@ class StormWorkload(Workload):
         super().__init__(target, payload, storm.clock, 0.0, storm.plan.seed)
         self.storm, self.queue = storm, Queue(self._rng, payload.work_seconds)
         self.next_one_hangs = False
+        self.flaws = {}
+        """By worker."""
 
     def ask_to_leave(self, worker, leave_by):
         assert not worker.stays or worker.leave_by == math.inf, "a worker is signalled twice"
@@ -52,7 +54,11 @@ class StormWorkload(Workload):
         self._queue_changed()
 
     def _look(self, worker):
-        if self.next_one_hangs:
+        if (flaw := self.flaws.get(worker)) is Flaw.DEAF:
+            self._has_booted(worker)
+        elif flaw is Flaw.HANGS:
+            return
+        elif self.next_one_hangs:
             self.next_one_hangs = False
         elif not self._goes_wrong(worker, Kind.FAILS_BEFORE_JOB, Kind.HANGS_BEFORE_JOB):
             super()._look(worker)

@@ -39,12 +39,16 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
     slots: int
     """Of all the target's workers."""
     has_outdated: bool
+    is_accepted: bool
+    """Whether workers have passed, and there is nothing left to compare them with."""
     may_pass_early: bool
     """Not if the admin has set `fizzle_seconds`."""
     now: float
 
     def suspicion(self, worker: OwnMachine, old_jobs_before: int) -> Concern:
         """`old_jobs_before` is the count of the space when the worker began to report."""
+        if self.is_accepted:
+            return Concern.NONE
         if self._fails_jobs(worker):
             return Concern.FAILED_JOBS
         if worker.activity.passes_check is False and self._is_check_trusted(worker):

@@ -84,7 +84,7 @@ class HostEvidence(msgspec.Struct):
             silent=sum(one.report is not None for one in activities) - len(reporting),
             quiet=sum(now >= one.progress_at + QUIET_SECONDS for one in reporting),
             healthy=verdicts.count(True),
-            unhealthy=verdicts.count(False),
+            unhealthy=verdicts.count(False) if workers else last.unhealthy,
             start_seconds=int(max((one.start_seconds for one in activities), default=last.start_seconds)),
             did_report=any(one.has_reported for one in activities) if workers else last.did_report,
             were_healthy=True in verdicts if workers else last.were_healthy,

@@ -271,6 +271,8 @@ class OwnRollout(msgspec.Struct):
             jobs_wait=jobs_wait,
             slots=space.status.jobs_unproven,
             has_outdated=space.replacement.outdated > 0,
+            is_accepted=not self.is_judging
+            or (space.replacement.passed > 0 and not self.space_evidence.old.count),
             may_pass_early="fizzle_seconds" not in space.local.target.places,
             now=now,
         )
