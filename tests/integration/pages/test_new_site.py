@@ -131,7 +131,7 @@ def test_the_site_of_the_first_job_is_deployed_to_and_maintained_as_the_pages_sa
     jobs = 4 * int(hosts.first.shell("nproc"))
     count = "cat /var/lib/vacnet/machines/*/console.log | grep -c 'hello from a job' || true"
     until(lambda: sum(int(host.shell(count)) for host in hosts.all) == jobs, 600, "each job has run once")
-    follow(hosts, "deploy.md", "Speed up a rollback")
+    follow(hosts, "deploy.md", "Replace all workers at once")
 
     follow(hosts, "upgrade.md", "With the package")
     assert hosts.second.shell("vacnet peers check").count("● yes") == 1
