@@ -80,3 +80,22 @@ def test_named_hosts_an_old_release_and_hosts_that_are_down_or_not_approved(site
     assert site.runner.run(f"{PUSH} --via wn03").returncode == Exit.NO_DAEMON
     assert push(site, f"--via {first.address} --undo-on-failure") == (Exit.NO_DAEMON, {"wn03": "ssh.failed"})
     assert versions(site) == [3, 3]
+
+
+def test_a_target_that_no_host_could_start_is_refused_unless_an_old_release_cannot_tell(site):
+    job = '[targets.job]\ntarget_share = 1\nwork_command = "/bin/echo 0"\ncommand = "/etc/vacnet/files/{}"\n'
+    for host in site.hosts:
+        host.require_sudo()
+        host.write("/etc/vacnet/conf.d/user.local.toml", '[runtimes.process]\nprocess_user = "nobody"\n')
+    site.runner.write("conf.d/job.toml", job.format("job/run"))
+    refused = dict.fromkeys(("wn01", "wn02", "wn03"), "push.cannot-start")
+    assert (push(site, "--via wn01 --wait"), versions(site)) == ((Exit.BAD_SETTINGS, refused), [1, 1, 1])
+
+    site.runner.write("files/job/run", "#!/bin/sh\n")
+    assert site.runner.run("chmod 755 files/job/run").returncode == 0
+    done = site.runner.run(f"{PUSH} --via wn01")
+    assert [one["warnings"] for one in json.loads(done.stdout)["hosts"]] == [[]] * 3
+
+    site.hosts[1].install("951e21c9")
+    site.runner.write("conf.d/job.toml", job.format("job/typo"))
+    assert push(site, "--via wn01") == (0, {})

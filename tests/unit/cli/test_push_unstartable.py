@@ -1,6 +1,7 @@
 """`vacnet config push` refuses a change after which no host could start a target."""
 
 import os
+import shutil
 
 import pytest
 
@@ -161,3 +162,25 @@ def test_a_first_push_is_refused_only_if_it_brings_something_new(tmp_path, vacne
     assert site.push() == REFUSED
     write(site.hosts[1] / "conf.d/shop.toml", SHOP + MISSING)
     assert site.push() == {}
+
+
+def test_a_refused_push_from_a_checkout_changes_no_host(site, tmp_path):
+    checkout = tmp_path / "checkout"
+    for folder in ("conf.d", "files"):
+        shutil.copytree(site.hosts[0] / folder, checkout / folder)
+    write(checkout / "conf.d/shop.toml", SHOP + MISSING)
+    before = list(map(listing, site.hosts))
+    done = site.run("--yes", "--from", checkout)
+    assert (done.returncode, list(map(listing, site.hosts))) == (Exit.BAD_SETTINGS, before)
+    wording.check(done.stderr)
+    assert site.push("--from", checkout, "--allow-unstartable") == {}
+
+
+def test_a_checkout_can_bring_the_first_files_of_a_site(tmp_path, vacnet, monkeypatch):
+    site, checkout = PushSite(tmp_path, vacnet, monkeypatch, 1, checks_starts=True), tmp_path / "checkout"
+    for folder in ("conf.d", "files"):
+        shutil.rmtree(site.hosts[0] / folder)
+    write(checkout / "conf.d/shop.toml", SHOP + GOOD + f'mounts = ["{site.hosts[0]}/files/shop"]\n')
+    write(checkout / "files/shop/worker", "")
+    assert site.push("--from", checkout) == {}
+    assert warnings(site) == [0]

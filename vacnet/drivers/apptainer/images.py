@@ -159,17 +159,7 @@ class ApptainerImages:
 
     async def _run(self, image: str, part: Path, program: str) -> None:
         """Run the program that pulls the image, and log its progress now and then."""
-        arguments = ["pull", "--disable-cache"]
-        variables = {variable(program, "CACHEDIR"): str(part / "cache"), **tmpdir(program, part)}
-        registry = image_registry(image.partition("://")[2])
-        if registry.startswith(_LOOPBACK):
-            arguments.append("--no-https")
-        if self.settings.auth_file:
-            arguments += ["--authfile", self.settings.auth_file]
-            # Unlike Docker, Apptainer ignores these fields of the file.
-            login = await asyncio.to_thread(plain_login, registry, self.settings.auth_file)
-            variables |= {variable(program, f"DOCKER_{field.upper()}"): login[field] for field in login}
-        by_hand = shlex.join([program, *arguments, image])
+        arguments, variables = await pull_command(self.settings, image, part, program)
         pulling = await asyncio.create_subprocess_exec(
             program,
             *arguments,
@@ -190,9 +180,7 @@ class ApptainerImages:
                     os.killpg(pulling.pid, signal.SIGKILL)
             await pulling.wait()
         if pulling.returncode:
-            message = shorten(output.result())
-            remedy = find_remedy(message, _REMEDIES) or f"run `{by_hand}` to see the full error"
-            raise UnavailableError("image.pull-failed", f"image {image} cannot be pulled: {message}", remedy)
+            raise UnavailableError(pull_problem(image, output.result(), [program, *arguments]))
 
     async def _follow(self, output: asyncio.Task[str], image: str, part: Path) -> None:
         size, changed = 0, time.monotonic()
@@ -237,6 +225,29 @@ class ApptainerImages:
     async def close(self) -> None:
         """Cancel all pulls. Incomplete images are removed."""
         await self._pulls.close()
+
+
+async def pull_command(
+    settings: ApptainerSettings, image: str, part: Path, program: str
+) -> tuple[list[str], dict[str, str]]:
+    """Return the arguments, up to the file's name, and the variables of a pull that works in `part`."""
+    arguments = ["pull", "--disable-cache"]
+    variables = {variable(program, "CACHEDIR"): str(part / "cache"), **tmpdir(program, part)}
+    registry = image_registry(image.partition("://")[2])
+    if registry.startswith(_LOOPBACK):
+        arguments.append("--no-https")
+    if settings.auth_file:
+        arguments += ["--authfile", settings.auth_file]
+        # Unlike Docker, Apptainer ignores these fields of the file.
+        login = await asyncio.to_thread(plain_login, registry, settings.auth_file)
+        variables |= {variable(program, f"DOCKER_{field.upper()}"): login[field] for field in login}
+    return arguments, variables
+
+
+def pull_problem(image: str, message: str, command: list[str]) -> Problem:
+    message, by_hand = shorten(message), shlex.join([*command, image])
+    remedy = find_remedy(message, _REMEDIES) or f"run `{by_hand}` to see the full error"
+    return Problem("image.pull-failed", f"image {image} cannot be pulled: {message}", remedy)
 
 
 def _remove(file: Path) -> None:

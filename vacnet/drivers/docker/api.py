@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 import docker.api
 from docker.errors import APIError, NotFound
@@ -154,6 +155,11 @@ class Api(docker.api.APIClient):
         except NotFound:
             return None
         return data
+
+    def podman_manifest(self, name: str) -> None:
+        """Have Podman read an image's manifest from its registry; raise the library's error if it cannot."""
+        url = f"{self.base_url}/v4.0.0/libpod/manifests/{quote(name, safe='/:@')}/json"
+        self._raise_for_status(self._get(url))  # type: ignore[attr-defined] # stubs
 
     def add_tag(self, image: str, name: str) -> None:
         self.tag(image, *parse_repository_tag(name))

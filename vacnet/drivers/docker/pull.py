@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
+import re
 import time
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import closing
@@ -296,12 +297,16 @@ def _never_pulled(image: str) -> Problem:
     return Problem("image.never-pulled", text, 'pull the image by hand, or set pull_policy to "missing"')
 
 
+def is_withdrawn(message: str) -> bool:
+    return find_pattern(message, _REMEDIES) in {_WRONG_LOGIN, _DENIED, _UNKNOWN}
+
+
 def pull_failure(image: str, message: str) -> Problem:
     """Explain the engine's message about an image that cannot be pulled."""
     message = shorten(message)
     pattern = find_pattern(message, _REMEDIES)
     return Problem(
-        WITHDRAWN if pattern in {_WRONG_LOGIN, _DENIED, _UNKNOWN} else "image.pull-failed",
+        WITHDRAWN if is_withdrawn(message) else "image.pull-failed",
         f"image {image} cannot be pulled from {image_registry(image)}: {message}",
         _REMEDIES.get(pattern, "see the engine's log"),
     )
@@ -325,6 +330,8 @@ async def _why_missing(client: DockerClient, settings: DockerSettings, root_imag
             return None
         if settings.pull_policy is PullPolicy.NEVER:
             return _never_pulled(image)
+        if await client.ask(lambda api: api.podman):
+            return await _why_missing_for_podman(client, image)
         # The engine asks the registry: "Get image information from the registry" of its API.
         await client.ask(
             lambda api: api.inspect_distribution(
@@ -335,8 +342,19 @@ async def _why_missing(client: DockerClient, settings: DockerSettings, root_imag
     except UnavailableError as error:
         return error.problem
     except RefusalError as refusal:
-        # Podman does not support this request, which does not mean that the image is missing.
+        # An engine that does not support this request has not said that the image is missing.
         return None if "page not found" in refusal.message else pull_failure(image, refusal.message)
+    return None
+
+
+async def _why_missing_for_podman(client: DockerClient, image: str) -> Problem | None:
+    """Podman has its own request, which may ignore credentials and look for a short name elsewhere."""
+    try:
+        if image.startswith(f"{image_registry(image)}/"):
+            await client.ask(lambda api: api.podman_manifest(image), REGISTRY_SECONDS)
+    except RefusalError as refusal:
+        if re.search("manifest unknown|dial tcp", refusal.message):
+            return pull_failure(image, refusal.message)
     return None
 
 

@@ -93,7 +93,7 @@ def _mirror(folder: Path, without: Collection[Path]) -> list[str]:
     """Return the arguments that fill a new directory with what the host's has; none if it cannot be."""
     if folder in without or (entries := _entries(folder)) is None:
         return []
-    arguments = ["--ro-bind", str(folder), str(folder / HOST)]
+    arguments = ["--dir", str(folder), "--ro-bind", str(folder), str(folder / HOST)]
     for entry in (one for one in entries if one not in without and one.name != HOST):
         is_mounted = not entry.is_symlink() and os.path.isdir(entry)  # noqa: PTH112 (it never raises)
         arguments += ["--ro-bind-try", str(entry)] if is_mounted else ["--symlink", link_for(entry)]

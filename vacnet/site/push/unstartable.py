@@ -52,7 +52,8 @@ class StartRule(msgspec.Struct, frozen=True, kw_only=True):
 def is_checked(plan: Plan) -> bool:
     """Return whether the hosts look for obstacles. A rollback must not even wait for a registry."""
     is_first = len(plan.history.versions) == 1
-    is_there_already = any(host.is_compared and not host.survey.differing for host in plan.others)
+    receivers = plan.others if plan.is_own_source else (plan.own, *plan.others)
+    is_there_already = any(host.is_compared and not host.survey.differing for host in receivers)
     return plan.goal is Goal.PUSH and not (is_first and is_there_already)
 
 
