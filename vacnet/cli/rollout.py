@@ -8,7 +8,7 @@ from collections.abc import Callable
 from vacnet.api.client import Client, ClientError, poll
 from vacnet.api.rollouts import SpaceRollout, TargetRollout
 from vacnet.cli import output
-from vacnet.cli.last_lines import print_last_lines
+from vacnet.cli.last_lines import Reach, print_last_lines
 from vacnet.command_errors import CommandError
 from vacnet.console import rollouts
 from vacnet.console.status_line import WaitingLine
@@ -38,6 +38,7 @@ def wait_for_rollout(
     timeout: float | None = None,
     *,
     check: Callable[[], None] = lambda: None,
+    reach: Reach | None = None,
 ) -> SpaceRollout:
     """Wait until the space has replaced its outdated machines; print the progress on stderr.
 
@@ -46,6 +47,7 @@ def wait_for_rollout(
         target: The target to follow; empty: all.
         timeout: How many seconds to wait; None: no limit.
         check: Called after each answer; it raises an error if the wait has become pointless.
+        reach: How to get a worker's last lines from another host; None: with the user's plain ssh login.
 
     Raises:
         CommandError: the replacing has stopped, leaves out some machines, or is not over in time.
@@ -63,7 +65,7 @@ def wait_for_rollout(
                 status = f"{answer}; trying again"
             elif problem := rollouts.failure(answer):
                 if stopped := next((one for one in answer.targets if one.problem), None):
-                    print_last_lines(client, stopped)
+                    print_last_lines(client, stopped, reach)
                 raise RolloutError(problem, stopped)
             elif answer.is_over:
                 return answer

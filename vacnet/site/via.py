@@ -7,7 +7,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from vacnet.api.client import SPACE_ANSWER_SECONDS, Client
+from vacnet.api.answers import Route
+from vacnet.api.client import SPACE_ANSWER_SECONDS, Client, ClientError
 from vacnet.command_errors import CommandError, UsageError
 from vacnet.config.peers_file import read_peers
 from vacnet.config.text import clean, parse_address
@@ -54,7 +55,7 @@ def site_via(via: str, config: Path) -> Site:
     return replace(
         site,
         own=replace(site.own, name=clean(found.name)),
-        client=_LoginClient(site, Wanted(found.name, is_whole_name=True, config=found.config)),
+        client=_LoginClient(site, site.own, Wanted(found.name, is_whole_name=True, config=found.config)),
         excluded=frozenset(found.excluded),
         peers=peers,
         listens=tuple(filter(None, map(parse_address, lists.listens))),
@@ -62,15 +63,22 @@ def site_via(via: str, config: Path) -> Site:
     )
 
 
+def client_in(site: Site, route: Route) -> Client:
+    """Return a client of another factory, with the login of a push; raise ClientError if it is not chosen."""
+    if (host := next((one for one in site.others if one.factory == route.factory), None)) is None:
+        raise ClientError("host.not-chosen", clean(f"{route.factory} is not among the hosts of this command"))
+    return _LoginClient(site, host, Wanted(route.factory, is_whole_name=True, config=route.config))
+
+
 class _LoginClient(RelayClient):
     """Asks the factory as the user who may write its settings, which can be root through sudo."""
 
-    def __init__(self, site: Site, wanted: Wanted) -> None:
-        super().__init__(site.own.ssh, "", SPACE_ANSWER_SECONDS)
-        self._site, self._wanted = site, wanted
+    def __init__(self, site: Site, host: Host, wanted: Wanted) -> None:
+        super().__init__(host.ssh, "", SPACE_ANSWER_SECONDS)
+        self._site, self._of, self._wanted = site, host, wanted
 
     def _connect(self) -> Connection:
-        login = self._relay = log_in(self._site, self._site.own, _RELAY)
+        login = self._relay = log_in(self._site, self._of, _RELAY)
         login.await_greeting(GREETING, LOGIN_SECONDS)  # first, or Python would read ahead and lose the next
         self._say(login, self._wanted)
         return login

@@ -281,6 +281,9 @@ class Site(ExitStack):
     def on_switch(self, command: str) -> None:
         subprocess.run(("nsenter", "--target", str(self._switch), "--net", *command.split()), check=True)
 
+    def start_on_switch(self, *words: str) -> None:
+        self.start(("nsenter", "--target", str(self._switch), "--net", *words), {})
+
     def wait_whole(self, count: int) -> None:
         """Wait until the first host sees so many factories, all live and settled."""
 

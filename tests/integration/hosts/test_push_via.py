@@ -5,13 +5,19 @@ import json
 import pytest
 
 from tests.integration.hosts.runner import Runner
-from tests.integration.hosts.site import booted_site
+from tests.integration.hosts.site import SUDO, booted_site
 from tests.integration.pages.blocks import ROOT, blocks_of
 from vacnet.exits import Exit
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("sshd"), pytest.mark.timeout(600)]
 
 APP = '[targets.app]\ncommand = "sleep {}"\ntarget_share = 0\nenvironment_file = "app.env"\n'
+CRASHING = """[targets.app]
+command = ["sh", "-c", "expr 40 + 2; exit 1"]
+target_share = 1
+work_command = "/bin/echo 0"
+stop_signal = "SIGTERM"
+"""
 PUSH = "vacnet config push --from . --yes --json"
 
 
@@ -99,3 +105,15 @@ def test_a_target_that_no_host_could_start_is_refused_unless_an_old_release_cann
     site.hosts[1].install("951e21c9")
     site.runner.write("conf.d/job.toml", job.format("job/typo"))
     assert push(site, "--via wn01") == (0, {})
+
+
+def test_a_version_that_crashes_on_a_named_host_shows_its_last_lines_and_is_undone(site):
+    for host in site.hosts:
+        host.shell(SUDO)
+        host.write("/etc/sudoers.d/deploy", "deploy ALL=(ALL) NOPASSWD: ALL\n", 0o440)
+    site.runner.write("conf.d/app.toml", CRASHING)
+    done = site.runner.run(f"{PUSH} --via deploy@wn01 wn03 --undo-on-failure --timeout 200")
+    print(done.stderr)
+    assert (done.returncode, json.loads(done.stdout)["rolled_back_to"]) == (Exit.FAILED, 1)
+    assert "| 42" in done.stderr
+    assert versions(site) == [1, 1, 1]

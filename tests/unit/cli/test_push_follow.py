@@ -67,11 +67,25 @@ def test_a_push_that_succeeds_on_a_second_wait_counts_as_good_again(site):
     assert site.versions() == [2] * 3
 
 
-@pytest.mark.parametrize("change", [{"outdated": 0}, {"has_changed": False}], ids=["outage", "other target"])
+def test_a_rollback_goes_at_most_one_push_further(site):
+    deploy(site, 2, STOPPED)
+    deploy(site, 3, STOPPED)
+    check_wording(done := deploy(site, 4, STOPPED, "--undo-on-failure"))
+    assert (done.returncode, site.versions()) == (Exit.FAILED, [2] * 3)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [{"outdated": 0}, {"has_run": True}, {"has_changed": False}],
+    ids=["outage", "outage during the rollout", "other target"],
+)
 def test_a_failure_that_the_rollback_has_not_caused_leads_no_further_back(site, change):
     deploy(site, 2, replace(STOPPED, **change))
     check_wording(done := deploy(site, 3, STOPPED, "--undo-on-failure"))
     assert (done.returncode, site.versions()) == (Exit.FAILED, [2] * 3)
+    site.ends[2] = DONE
+    deploy(site, 4, STOPPED, "--undo-on-failure")
+    assert site.versions() == [2] * 3
 
 
 def test_without_a_good_push_the_settings_stay(site):

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -13,9 +15,9 @@ from vacnet.cli.push.run import Choices, Done, push_to_site
 from vacnet.cli.rollout import RolloutError, wait_for_rollout
 from vacnet.command_errors import CommandError
 from vacnet.console.rollouts import finished
-from vacnet.exits import Exit
 from vacnet.site.push.plan import Goal, last_good
 from vacnet.site.push.verdicts import Verdicts
+from vacnet.site.via import client_in
 
 BAD_VERSION = frozenset({"rollout.stopped", "rollout.no-room"})
 """The failures that other settings can cure. The rest are about hosts, time, or other pushes."""
@@ -31,9 +33,9 @@ class Follower:
     def follow(self) -> None:
         """Wait for the end of the rollout; raise CommandError if it fails, also after a rollback."""
         try:
-            self._wait()
+            self._wait(is_bad=_is_bad_version)
         except RolloutError as failure:
-            if failure.problem.code not in BAD_VERSION:
+            if not _is_bad_version(failure):
                 raise
             if not self._choices.undo_on_failure:
                 raise self._with_advice(failure) from failure
@@ -44,17 +46,21 @@ class Follower:
             )
             raise CommandError("push.rolled-back", text, "fix the problem, and push again") from failure
 
-    def _wait(self) -> None:
+    def _wait(self, is_bad: Callable[[RolloutError], bool]) -> None:
         done = self._done
         sys.stdout.flush()
         with closing(done.hosts):
             verdicts = Verdicts(done.plan)
+            reach = partial(client_in, done.site) if done.site.is_remote else None
             try:
                 state = wait_for_rollout(
-                    done.site.client, timeout=self._choices.timeout, check=verdicts.check_in_force
+                    done.site.client,
+                    timeout=self._choices.timeout,
+                    check=verdicts.check_in_force,
+                    reach=reach,
                 )
             except RolloutError as failure:
-                if failure.problem.code in BAD_VERSION:
+                if is_bad(failure):
                     verdicts.record(has_failed=True)
                 raise
             if done.plan.history.versions[0].has_failed and all(one.has_run for one in state.targets):
@@ -72,20 +78,16 @@ class Follower:
         )
         return CommandError(replace(failure.problem, remedy=remedy))
 
-    def _roll_back(self, failure: RolloutError) -> None:
-        """Go back until the workers run. Nobody may have waited for a push, so its failure can be unknown."""
-        while True:
-            output.print_message(f"vacnet: {failure.problem.text}")
-            self._undo()
-            try:
-                self._wait()
-            except RolloutError as error:
-                if not _needs_older_version(failure := error):
-                    raise self._about_rollback(error) from error
-            except CommandError as error:
+    def _roll_back(self, failure: RolloutError, *, may_go_further: bool = True) -> None:
+        """Restore the last good push. If nobody has waited for it, it may turn out to be broken too."""
+        output.print_message(f"vacnet: {failure.problem.text}")
+        self._undo()
+        try:
+            self._wait(is_bad=_has_never_run)
+        except CommandError as error:
+            if not (may_go_further and isinstance(error, RolloutError) and _has_never_run(error)):
                 raise self._about_rollback(error) from error
-            else:
-                return
+            self._roll_back(error, may_go_further=False)
 
     def _undo(self) -> None:
         plan = self._done.plan
@@ -100,14 +102,23 @@ class Follower:
 
     def _about_rollback(self, error: CommandError) -> CommandError:
         restored = report.settings_of(self.rolled_back_to or 0)
-        told = self._with_advice(error) if isinstance(error, RolloutError) else error
-        return CommandError(told.problem.about(f"after the rollback to {restored}"), exit_code=Exit.FAILED)
+        problem = error.problem
+        if isinstance(error, RolloutError) and _has_never_run(error):
+            problem = self._with_advice(error).problem
+        elif isinstance(error, RolloutError):
+            problem = replace(problem, remedy="look for a cause outside the settings, such as an outage")
+        return CommandError(problem.about(f"after the rollback to {restored}"))
 
 
-def _needs_older_version(failure: RolloutError) -> bool:
-    """Return whether a rollback has brought a version that cannot replace the workers that still run.
+def _is_bad_version(failure: RolloutError) -> bool:
+    return failure.problem.code in BAD_VERSION
 
-    Otherwise the cause is probably not in the settings, and going further back would not help.
+
+def _has_never_run(failure: RolloutError) -> bool:
+    """Return whether a rollback has failed with a version that none of the running workers has.
+
+    Otherwise the cause is probably an outage, and going further back would do harm.
     """
     target = failure.target
-    return failure.problem.code in BAD_VERSION and bool(target and target.outdated and target.has_changed)
+    is_new = target is not None and target.has_changed and target.outdated > 0 and not target.has_run
+    return is_new and _is_bad_version(failure)
