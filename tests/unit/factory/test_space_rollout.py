@@ -12,6 +12,7 @@ from vacnet.api.rollouts import HostRollout, TargetRollout
 from vacnet.cli import rollout
 from vacnet.console import rollouts
 from vacnet.factory.queries.space_rollout import RolloutQuery
+from vacnet.factory.revisions.trial_orders import TrialOrders
 from vacnet.gossip.rows import FactoryRow
 from vacnet.problems import Problem
 
@@ -30,7 +31,7 @@ DONE = HostRollout(
 STOPPED = replace(DONE, problem=Problem("rollout.stopped", "successors fail", "undo"))
 
 
-async def look(answer, waited=10):
+async def look(answer, waited=10, trials=None):
     """Ask a space of two factories, whose rows show nothing yet. Only the other one has the target."""
 
     async def document(*_question):
@@ -41,11 +42,11 @@ async def look(answer, waited=10):
     other = SimpleNamespace(row=FactoryRow(name="wn02"), targets={})
     remote = SimpleNamespace(others=lambda: ({"wn02": other}, {}), document=document)
     agent = SimpleNamespace(
-        scheduler=SimpleNamespace(targets={}),
+        scheduler=SimpleNamespace(targets={}, space_free=0),
         settings=SimpleNamespace(factory="wn01"),
         gossip=SimpleNamespace(table=SimpleNamespace(counted=lambda _now: [])),
     )
-    return await RolloutQuery(agent, remote, list, "", waited).answer()
+    return await RolloutQuery(agent, remote, list, "", waited, trials).answer()
 
 
 @pytest.mark.parametrize(
@@ -85,6 +86,12 @@ async def test_the_end_says_that_celery_has_shown_no_failures():
     done = await look(DONE)
     lacking = replace(done, targets=(replace(done.targets[0], lacks_task_events=True),))
     wording.check(rollouts.finished(lacking))
+
+
+async def test_a_new_target_that_only_other_factories_have_is_reported_as_untested():
+    new = replace(DONE, revised_ago=None, has_run=False, is_latest=True, may_try=True)
+    state = await look(new, trials=TrialOrders(lambda _targets: None))
+    assert (state.is_over, [one.has_run for one in state.targets]) == (True, [False])
 
 
 async def test_it_fails_if_a_factory_has_stopped_or_machines_are_out_of_reach():

@@ -141,7 +141,8 @@ class RolloutQuery(msgspec.Struct):
         answers = self._answers.get(name, {}).values()
         if self.trials is not None:
             is_latest = any(one.is_latest for one in answers)
-            if name in self.trials.ordered or (is_latest and target and target.definition.is_long_running):
+            has_workers = target.definition.is_long_running if target else any(one.may_try for one in answers)
+            if name in self.trials.ordered or (is_latest and has_workers):
                 return True
         return (target is not None and _is_under_way(target, now)) or any(
             one.problem or one.outdated or one.on_trial or self._is_recent(one) for one in answers
