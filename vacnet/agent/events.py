@@ -74,6 +74,8 @@ class AskToLeave(msgspec.Struct, frozen=True):
     """Why a long-running worker should leave, if not for a `waiting_target`."""
     by_signal: bool = False
     """Whether it is a long-running worker, which also gets its one signal."""
+    hangs_at_start: bool = False
+    """Whether it should have reported by now, and never has. It is stopped if it cannot get the signal."""
 
 
 class StopMachine(msgspec.Struct, frozen=True):

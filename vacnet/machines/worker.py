@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import AskToLeave, MachineStarted, Notify
 from vacnet.machines.directory import JOB_STARTED, SHUTDOWN_MESSAGE, is_silent, modified_ns, shows_proof
-from vacnet.machines.driver import Driver, NoProgramError, UnavailableError
+from vacnet.machines.driver import Driver, NoProgramError, Reaction, UnavailableError
 from vacnet.machines.lifecycle import GRACE_SECONDS, Event, State, Step, Transition, fault_point, transition
 from vacnet.machines.machine import (
     CLOCK_STEP_SECONDS,
@@ -37,6 +37,7 @@ LINGERS_REASON = "it has written its last message, but some of its processes sta
 RETRY_SECONDS = 5.0
 """Wait before a failed step is retried."""
 BROKEN_RETRY_SECONDS = 10.0
+HANGS_REASON = "it hangs at its start"
 DEADLINE_RETRY_SECONDS = 30.0
 """Time between attempts to write a deadline into a machine's files: a full disk stays full for a while."""
 DEADLINE_CHANGE_SECONDS = 1.0
@@ -93,6 +94,7 @@ class MachineWorker:
         self._write_deadline_at = -math.inf
         self._firm_reason = ""
         """The first reason to stop it that holds even if it finds work."""
+        self._hangs_at_start = False
 
     @property
     def done(self) -> bool:
@@ -234,6 +236,8 @@ class MachineWorker:
             self.stop(FOUND_NO_WORK)
         if machine.stop_reason in IDLE_REASONS and self._lingers():
             self.stop(LINGERS_REASON)
+        if self._hangs_at_start and machine.stop_signal and machine.stop_signal.reaction is Reaction.IGNORED:
+            self.stop(HANGS_REASON)
         if spec.target.heartbeat_file and machine.started_at is not None:
             stamp = modified_ns(spec.directory / JOBOUTPUTS, spec.target.heartbeat_file)
             machine.heartbeat.update(stamp, now)
@@ -268,7 +272,7 @@ class MachineWorker:
             reason=request.reason,
             by_signal=request.by_signal,
         )
-        self._announced_leave = leave
+        self._announced_leave, self._hangs_at_start = leave, request.hangs_at_start
         self.post(MachineEvent(kind=Event.LOWERED, deadline_at=self._announced_deadline, leave=leave))
         if leave.by_signal or machine.spec.target.is_long_running:
             self.post(MachineEvent(kind=Event.LEAVE))

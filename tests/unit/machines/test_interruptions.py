@@ -71,6 +71,20 @@ async def test_a_worker_that_ignores_its_signal_is_reported_once_while_it_runs(h
         wording.check(f"{manager.live()[0].message}\n{_problems(manager)[0]}")
 
 
+@pytest.mark.parametrize("reaction", [Reaction.IGNORED, Reaction.HANDLED])
+async def test_a_worker_that_never_reported_is_stopped_only_if_it_cannot_get_its_signal(harness, reaction):
+    harness.engine.grace_over = asyncio.Event()
+    async with harness.running() as manager:
+        found = harness.engine.objects[await _asked(harness, manager, replace(ASK, hangs_at_start=True))]
+        found.seen = replace(found.seen, stop_signal=StopSignal("SIGTERM", reaction))
+        await eventually(lambda: manager.unfinished()[0].stop_signal)
+        await manager.check()
+        if reaction is Reaction.HANDLED:
+            manager.stop("uuid-1", "by hand")
+        await eventually(lambda: harness.engine.stops)
+        assert (manager.unfinished()[0].stop_reason == "by hand") == (reaction is Reaction.HANDLED)
+
+
 async def test_a_worker_has_fizzle_seconds_to_set_its_handler_until_it_is_stopped(harness):
     harness.engine.grace_over = asyncio.Event()
     async with harness.running() as manager:

@@ -12,11 +12,13 @@ JOBS = Path(os.environ["JOBS"])
 
 
 def work(name, seconds):
-    """Last for some seconds, or until a file `NAME.go` appears."""
+    """Last for some seconds, or until a file `NAME.go` appears. Fail if the name or a file says so."""
     _note("start", name)
     end = time.monotonic() + seconds
     while (left := end - time.monotonic()) > 0 and not (JOBS / f"{name}.go").exists():
         time.sleep(min(left, 0.1))
+    if name.startswith("bad") or (JOBS / "outage").exists():
+        raise ConnectionError(name)
     _note("end", name)
 
 

@@ -1,0 +1,93 @@
+"""Real workers are judged by their jobs: good versions go through, and one that hangs is given up."""
+
+import subprocess
+import time
+
+import pytest
+from docker import APIClient
+
+from tests.integration.queues import celery_image
+from tests.integration.queues.applications import Application
+from tests.integration.queues.brokers import Redis
+from tests.integration.queues.shop import FACTORIES, Shop
+from tests.integration.queues.test_new_image import BusyShop
+from tools.space.space import COMMAND
+from tools.waiting import until
+
+pytestmark = [pytest.mark.slow, *map(pytest.mark.engine, ("redis", "workers")), pytest.mark.timeout(2400)]
+
+PROCESSORS = 2
+WORKERS = FACTORIES * PROCESSORS
+SECONDS = 600
+OUTAGES = {2: (0, 40), 3: (15, 25), 4: (25, 60)}
+"""By rollout: from when until when after its start the jobs' database is down."""
+
+
+class FailingShop(Shop):
+    """Jobs always wait, and every fifth fails."""
+
+    submitted = 0
+
+    def work_until(self, condition, what, outage=(0, 0)):
+        began, marker = time.monotonic(), self.app.directory / "outage"
+
+        def has_happened():
+            if outage[0] <= time.monotonic() - began < outage[1]:
+                marker.touch()
+            else:
+                marker.unlink(missing_ok=True)
+            while self.submitted < len(self.app.started()) + 2 * WORKERS:
+                self.submitted += 1
+                self.app.submit(2, name=f"{'job' if self.submitted % 5 else 'bad'}{self.submitted}")
+            return condition()
+
+        until(has_happened, SECONDS, what)
+        marker.unlink(missing_ok=True)
+
+    def restart(self, outage):
+        config = self.site.factories[0].config
+        words = (*COMMAND[:3], "target", "restart", "shop", "--wait", "--config", config)
+        command = self.site.cleanup.enter_context(subprocess.Popen(words))
+        self.site.cleanup.callback(command.kill)
+        self.work_until(lambda: command.poll() is not None, "the restart ends", outage)
+        return command.returncode
+
+
+@pytest.mark.engine("bwrap")
+@pytest.mark.parametrize("kind", ["rq", "celery"])
+def test_no_good_version_is_stopped_by_failing_jobs_or_an_outage(site, kind, record_property):
+    app = Application(site, kind, Redis(site).url)
+    app.command += ["-E"] * (kind == "celery")
+    shop = FailingShop(site, app)
+    shop.start(PROCESSORS, "[factory]\noverload_per_processor = 100")
+    shop.work_until(lambda: sum(one.proven for one in shop.workers()) == WORKERS, "all workers work")
+    took = []
+    for number in range(5):
+        before, began = {one.id for one in shop.workers()}, time.monotonic()
+        assert shop.restart(OUTAGES.get(number, (0, 0))) == 0
+        assert before.isdisjoint(one.id for one in shop.workers())
+        took.append(round(time.monotonic() - began))
+    assert len(app.started()) == len(set(app.started()))
+    record_property(
+        "told", f"{kind}: rollouts of {took} s; {len(app.ended())} of {shop.submitted} jobs succeeded"
+    )
+
+
+@pytest.mark.engine("docker")
+def test_a_container_that_hangs_at_its_start_stops_its_rollout_and_is_killed_after_the_fix(site):
+    address = celery_image.start_engine(site)
+    shop = BusyShop(site, site.cleanup.enter_context(APIClient(address)))
+    shop.build("ENV VERSION=1")
+    shop.settings = shop.settings.replace(celery_image.IMAGE, "shop:1.5")
+    engine = f'[runtimes.docker]\nsocket = "{address}"\npull_policy = "never"'
+    shop.start(PROCESSORS, f"{engine}\n[factory]\noverload_per_processor = 100")
+    shop.work_until(lambda: sum(one.proven for one in shop.workers()) == WORKERS, "all workers work")
+
+    shop.build('CMD ["python", "-uc", "import time; print(\'awaiting a lock\'); time.sleep(9999)"]')
+    assert shop.restart() == 1
+    (target,) = shop.site.factories[0].space().targets
+    assert (target.rollout.fault, target.rollout.outdated) == ("no-report", WORKERS - 1)
+
+    fixed = shop.build("ENV VERSION=2")
+    assert shop.restart() == 0
+    assert set(shop.images()) == {fixed}
