@@ -50,7 +50,7 @@ class Nomad:
 
     def __init__(self, port: int) -> None:
         """Use `running_nomad` instead."""
-        self._port = port
+        self._port, self.address = port, f"http://127.0.0.1:{port}"
         self._numbers = count(1)
 
     def submit(self, job: Path) -> None:

@@ -29,6 +29,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "workers": ("redis", "slurm", "htcondor", "workers"),
     "ci-runners": ("gitea", "bwrap"),
     "push": ("sshd", "ansible"),
+    "rollout": ("redis", "workers", "sshd", "docker", "nomad"),
     "project": (),
     # Simulations come last: other load on the host does not change their figures.
     "gossip-sim": (),

@@ -15,6 +15,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from itertools import count
 from typing import Any
 
@@ -24,9 +25,10 @@ from tests.engines.loopback import only_loopback
 from tests.integration.examples.site import Site
 from tests.integration.queues.applications import Application, kill
 from tests.integration.queues.brokers import Redis
-from tools.bench.figure import Figure, cpu_seconds
+from tools.bench.figure import Figure, cpu_seconds, pss_mib
 from tools.bench.programs import why_missing
 from tools.bench.rest import bytes_sent
+from tools.space import settings
 from tools.waiting import until
 
 WORKERS, FACTORIES, MACHINES_EACH = 500, 3, 32
@@ -38,7 +40,7 @@ STEP_SECONDS, HEARTBEAT_SECONDS, SETTLE_SECONDS, PATIENCE_SECONDS = 0.02, 2.0, 1
 _TARGET = """
 [targets.shop]
 target_share = 1
-command = "/bin/sleep 3600"
+command = "{command}"
 memory_per_processor = "64 MiB"
 min_machines_running = {machines}
 queue = {{ kind = "{kind}", url = "{url}" }}
@@ -89,26 +91,45 @@ class _Celery(_Replay):
     """Tasks are acknowledged when they end, which leaves more for the factories to read."""
 
     CHANNEL = "/0.celeryev/worker.heartbeat"
+    TASKS = "/0.celeryev/task.multi"
 
     def __init__(self, client: Any, hosts: Sequence[str], app: Application) -> None:
         super().__init__(client, hosts)
         app.submit()
         self._task = json.loads(client.lindex("celery", 0))
+        self._events: list[dict[str, Any]] = []
+        self._messages: list[list[str]] = [[]] * WORKERS
+        """What each worker publishes about each task."""
         with client.pubsub(ignore_subscribe_messages=True) as listener:
-            listener.subscribe(self.CHANNEL)
-            worker = app.start_worker()
-            self._envelope = json.loads(next(listener.listen())["data"])
-        self._heartbeat = json.loads(base64.b64decode(self._envelope["body"]))
-        until(lambda: bool(app.ended()), PATIENCE_SECONDS, "the real job ends")
+            listener.subscribe(self.CHANNEL, self.TASKS)
+            worker, self._heartbeat = app.start_worker("-E"), {}
+            while not (self._heartbeat and any(one["type"] == "task-succeeded" for one in self._events)):
+                self._envelope = json.loads(next(listener.listen())["data"])
+                body = json.loads(base64.b64decode(self._envelope["body"]))
+                if isinstance(body, list):
+                    self._events += body
+                else:
+                    self._heartbeat = body
         kill(worker)
+
+    def send_events(self) -> None:
+        """Act as with `-E` from now on. Each event has its own message, which is the worst case."""
+        names = ({"hostname": f"celery@{host}"} for host in self._hosts)
+        self._messages = [[self._message([one | name], name) for one in self._events] for name in names]
+
+    def _message(self, body: object, name: dict[str, str]) -> str:
+        encoded = base64.b64encode(json.dumps(body).encode()).decode()
+        return json.dumps(self._envelope | {"body": encoded, "headers": name})
 
     def _start(self, pipe: Any, _worker: int, job: str) -> None:
         task = self._task | {"headers": self._task["headers"] | {"id": job}}
         pipe.lpush("celery", json.dumps(task)).rpop("celery")
         pipe.zadd("unacked_index", {job: time.time()}).hset("unacked", job, json.dumps([task, "", "celery"]))
 
-    def _finish(self, pipe: Any, _worker: int, job: str) -> None:
+    def _finish(self, pipe: Any, worker: int, job: str) -> None:
         pipe.zrem("unacked_index", job).hdel("unacked", job)
+        for message in self._messages[worker]:
+            pipe.publish(self.TASKS, message)
 
     def _step(self, pipe: Any, step: int) -> None:
         steps, busy = round(HEARTBEAT_SECONDS / STEP_SECONDS), {worker for worker, _ in self._busy}
@@ -119,8 +140,7 @@ class _Celery(_Replay):
                 "processed": self._started[worker],
                 "timestamp": time.time(),
             }
-            body = base64.b64encode(json.dumps(self._heartbeat | name | now).encode()).decode()
-            pipe.publish(self.CHANNEL, json.dumps(self._envelope | {"body": body, "headers": name}))
+            pipe.publish(self.CHANNEL, self._message(self._heartbeat | name | now, name))
 
 
 class _Rq(_Replay):
@@ -161,7 +181,8 @@ def measure(seconds: float) -> Iterator[Figure]:
 
 def _measure_kind(site: Site, kind: str, make: type[_Celery | _Rq], seconds: float) -> Iterator[Figure]:
     url, machines = Redis(site).url, FACTORIES * MACHINES_EACH
-    site.start(_TARGET.format(kind=kind, url=url, machines=machines), FACTORIES, MACHINES_EACH)
+    target = partial(_TARGET.format, kind=kind, url=url, machines=machines)
+    site.start(target(command="/bin/sleep 3600"), FACTORIES, MACHINES_EACH)
     until(lambda: len(site.machines()) >= machines, PATIENCE_SECONDS, "all machines have started")
     hosts = [one.name for one in site.machines()]
     hosts += [f"other-{number}.example.org" for number in range(WORKERS - len(hosts))]
@@ -181,8 +202,29 @@ def _measure_kind(site: Site, kind: str, make: type[_Celery | _Rq], seconds: flo
             yield Figure(f"{case}: CPU", cpu, "% of a core", CPU_PERCENT_MAX, "the busiest factory")
             yield Figure(f"{case}: gossip", gossip, "B/s", floor and GOSSIP_RATIO_MAX, "all factories", floor)
             floor = gossip
-    unseen = sum(one.jobs_done is None for one in site.machines())
-    yield Figure(f"{kind}: machines without a report", unseen, "", 0)
+        unseen = sum(one.jobs_done is None for one in site.machines())
+        yield Figure(f"{kind}: machines without a report", unseen, "", 0)
+        if isinstance(replay, _Celery):
+            for factory in site.factories:  # this stops the rollout, which then lasts
+                settings.add(factory, "fragment", target(command="/bin/false"))
+            yield from _measure_events(site, client, replay, seconds)
+
+
+def _measure_events(site: Site, client: Any, replay: _Celery, seconds: float) -> Iterator[Figure]:
+    replay.run(MANY_JOBS, SETTLE_SECONDS)
+    memory = [pss_mib(one.pid) for one in site.factories]
+    replay.send_events()
+    before, sent = _used(site), client.info()["total_net_output_bytes"]
+    replay.run(MANY_JOBS, seconds)
+    cpu, _, took = _rates(site, before)
+    case, ((_, readers),) = "celery -E in a rollout", client.pubsub_numsub(replay.TASKS)
+    sent = (client.info()["total_net_output_bytes"] - sent) / took / FACTORIES / 1e6
+    more = max(pss_mib(one.pid) - then for one, then in zip(site.factories, memory, strict=True))
+    yield Figure(f"{case}: replayed", MANY_JOBS * seconds / took, "jobs a second")
+    yield Figure(f"{case}: factories that read no events", max(0, FACTORIES - readers), "", 0)
+    yield Figure(f"{case}: sent by Redis", sent, "MB/s", None, "for each factory")
+    yield Figure(f"{case}: CPU", cpu, "% of a core", CPU_PERCENT_MAX, "the busiest factory")
+    yield Figure(f"{case}: more memory", more, "MiB", None, "the factory that grew most")
 
 
 _Used = tuple[float, list[float], float]

@@ -1,6 +1,6 @@
 """What the events of Celery's workers have in common, and the results of their tasks.
 
-Only with `-E` do workers send the events of tasks. These are about 2 kB for each task of each worker in the
+Only with `-E` do workers send the events of tasks. These are up to 3 kB for each task of each worker in the
 database, so they are received only during rollouts.
 """
 
