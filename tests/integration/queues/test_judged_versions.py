@@ -91,3 +91,31 @@ def test_a_container_that_hangs_at_its_start_stops_its_rollout_and_is_killed_aft
     fixed = shop.build("ENV VERSION=2")
     assert shop.restart() == 0
     assert set(shop.images()) == {fixed}
+
+
+LINGERS = """
+import time, record, redis, rq
+try:
+    rq.SimpleWorker(["default"], connection=redis.Redis.from_url(record.URL)).work()
+    time.sleep(3600)
+finally:
+    with (record.JOBS / "log").open("a") as log:
+        log.write(f"exit worker {time.time()}\\n")
+"""
+
+
+@pytest.mark.engine("bwrap")
+def test_a_worker_of_rq_that_lingers_after_signing_off_is_made_to_exit(site):
+    app = Application(site, "rq", Redis(site).url)
+    (app.directory / "lingers.py").write_text(LINGERS)
+    app.command = [app.command[0].removesuffix("rq") + "python", "lingers.py"]
+    shop = Shop(site, app, "min_machines_running = 1\nmax_machines_running = 1")
+    shop.start(1, "[factory]\noverload_per_processor = 100")
+    job = app.submit(3600)
+    site.wait(lambda: [one.worker_state for one in shop.workers()] == ["busy"], "the job runs")
+    (first,) = shop.workers()
+    site.factories[0].client().restart("shop", "")
+    site.wait(lambda: any(one.leave_reason for one in shop.workers()), "it is asked to leave")
+    app.finish(job)
+    site.wait(lambda: first.id not in {one.id for one in shop.workers()}, "it has left")
+    assert (app.ended(), len(app.times("exit"))) == ([job], 1)

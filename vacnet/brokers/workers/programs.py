@@ -35,6 +35,8 @@ class Program(msgspec.Struct, frozen=True):
     failed: int | None = None
     is_silent: bool = False
     is_paused: bool = False
+    signed_off_pid: int = 0
+    """Its own PID, if this is the report in which it says that it has ended."""
 
 
 class Machines(Protocol):

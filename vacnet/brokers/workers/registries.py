@@ -105,7 +105,7 @@ class RqWorkers(_Registry):
 
     async def _programs(self, listed: Collection[bytes]) -> list[Program]:
         own = list(self._own.items())
-        unlisted = (*self._FIELDS, "last_heartbeat", "death")
+        unlisted = (*self._FIELDS, "last_heartbeat", "pid", "death")
         is_suspended, *replies = await self._run(
             ("EXISTS", f"{self._prefix}suspended"),  # a worker that waits for a job does not notice it
             *(self._ask(member, *(self._FIELDS if member in listed else unlisted)) for member, _ in own),
@@ -122,7 +122,7 @@ class RqWorkers(_Registry):
             program = Program(uuid, _key(member), running, done, failed, is_paused=bool(is_suspended))
             if more and more[-1]:
                 del self._own[member]
-                program = replace(program, running=0)
+                program = replace(program, running=0, signed_off_pid=decode_counter(more[-2]))
             programs.append(program)
         return programs
 

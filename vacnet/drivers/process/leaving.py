@@ -8,6 +8,7 @@ one process, which is found by walking down from the machine's first:
   as process 1. It is paused, so that it starts nothing new, and ends after its children.
 - The worker gets the signal once it has a handler. One that sets none gets it after `BOOT_SECONDS`, or at
   the time in `HANDLER_DUE`. What the signal will do to it is noted for `handlers`.
+- Only a worker that is named in `SIGNED_OFF` gets a second signal.
 
 Supervisors import this file, so it imports nothing large. Servers of a cloud run it with their own Python,
 from 3.9 on. Sources: proc(5), pid_namespaces(7), signal(7).
@@ -36,6 +37,8 @@ CLEAN_UP_SECONDS = 2.0
 """How long a script runs on after its worker has left. If it is still there then, it is probably a loop."""
 HANDLER_DUE = "handler_due"
 """A file that `machines.steps` may put into a machine's directory, with seconds of CLOCK_BOOTTIME."""
+SIGNED_OFF = "signed_off"
+"""A file there with the PID of a worker that has told its broker that it has ended, but is still running."""
 HANDLED, FATAL, PERHAPS_FATAL, DROPPED = NOTES = ("handled", "fatal", "perhaps fatal", "dropped")
 """Notes on what the signal does to a worker. They are stored, each with its Unix time."""
 
@@ -111,6 +114,8 @@ class Leaving:
                 self._ask(one, may_trap)
                 return
             one = next((Candidate(child, self._number) for child in children(one.process)), None)
+        if one and self._home and one.inner_pid == processes.number(f"{self._home}/{SIGNED_OFF}"):
+            self._send_once(one, f"{one.key}:again", self._number)
 
     def _ask(self, worker: Candidate, may_trap: Candidate | None) -> None:
         """Signal a worker if it is ready. `may_trap` is a shell above it that could have a trap."""

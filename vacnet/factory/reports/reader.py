@@ -24,6 +24,7 @@ from vacnet.config.sections import FetchSettings
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
 from vacnet.factory.host import until_tick
+from vacnet.factory.reports.lingering import Lingering
 from vacnet.factory.reports.own_machines import OwnMachines
 from vacnet.factory.reports.tally import Tally
 from vacnet.machines.machine import Machine
@@ -68,7 +69,7 @@ class ReportReader:
     ) -> None:
         """`machines` returns the unfinished ones, and `targets` today's targets by name."""
         self._machines, self._targets, self._fetch, self._tell = machines, targets, fetch, tell
-        self._own = OwnMachines()
+        self._own, self._lingering = OwnMachines(), Lingering()
         self._watched: dict[str, _Watched] = {}
         self._sources: dict[_Place, Source] = {}
         self._jobs = Tasks[str | _Place, None]()
@@ -116,6 +117,10 @@ class ReportReader:
         for watched in self._watched.values():
             if watched.places != []:
                 self._tell(self._news(watched, programs))
+        await self._lingering.follow(
+            (one for by_machine in programs.values() for found in by_machine.values() for one in found),
+            {uuid: machine for one in self._watched.values() for uuid, machine in one.machines.items()},
+        )
 
     async def _do(self, jobs: Mapping[str | _Place, Callable[[], Awaitable[None]]]) -> None:
         if tasks := [
