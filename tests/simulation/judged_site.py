@@ -15,16 +15,21 @@ from vacnet.simulate.payloads import Workload
 RQ = 'target_share = 1\nmachine_model = "process"\ncommand = "rq worker"\n'
 RQ += 'queue = { kind = "rq", url = "redis://broker", name = "default" }\n'
 HANGS, DEAF, FAILS, HANGS_IN_JOB, UNHEALTHY = b"hangs", b"deaf", b"fails", b"hangs in job", b"unhealthy"
+AGAIN = b", again"
 
 
 class JudgedSite(Site):
-    """Jobs fail with the chance `failing[revision]`, or all of them during the `outage`."""
+    """Jobs fail with the chance `failing[revision]`, or all of them during the `outage`.
+
+    A revision that ends with `AGAIN` behaves like the one without it.
+    """
 
     def __init__(self, monkeypatch, hosts=3, processors=4, options="", payload=BUSY, seed=0, **faults):
         self.failing = Counter({FAILS: 1.0, **faults.pop("failing", {})})
         self.outage, self.failure_seconds = (math.inf, math.inf), faults.pop("failure_seconds", None)
         self.shows_results, self.check = faults.pop("shows_results", True), faults.pop("check", None)
         self.boot_seconds = faults.pop("boot_seconds", {})
+        self.counts_jobs, self.max_jobs = faults.pop("counts_jobs", True), faults.pop("max_jobs", math.inf)
         assert not faults
         self.host_without_database = None
         self.failed, self._failed_by, self._revisions, self._rng = Counter(), Counter(), {}, Random(seed)
@@ -39,7 +44,7 @@ class JudgedSite(Site):
 
     def _start(self, start, node, order):
         super()._start(start, node, order)
-        self._revisions[node.workers[order.uuid]] = order.target.revision
+        self._revisions[node.workers[order.uuid]] = order.target.revision.removesuffix(AGAIN)
         if self.check:
             self.clock.after(1, self._check, node, order.uuid, self.clock.now, None)
 
@@ -66,6 +71,8 @@ class JudgedSite(Site):
     def _my_run_job(self, _run_job, workload, worker):
         revision, seconds = self._revisions[worker], workload.queue.take(self.clock.now)
         workload._count_job(worker, 1)
+        if worker.jobs_done + worker.jobs >= self.max_jobs:
+            worker.leave_by = self.clock.now
         now, (begins, ends) = self.clock.now, self.outage
         is_cut_off = begins <= now < ends or worker.factory == self.host_without_database
         if is_cut_off or self._rng.random() < self.failing[revision]:
@@ -82,6 +89,8 @@ class JudgedSite(Site):
         report, failed = report_of(node, uuid), self._failed_by[node.workers[uuid]]
         if report is None:
             return None
+        if not self.counts_jobs:  # as with Sidekiq
+            return replace(report, done=None, results=None)
         return replace(report, results=Results(report.done - failed, failed) if self.shows_results else None)
 
     def roll_out(self, revision, seconds=3600, **options):

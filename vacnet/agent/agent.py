@@ -275,7 +275,7 @@ class Agent:
             if target := self.scheduler.targets.get(event.target):
                 with self._pausing_on_bug(target.name, now):
                     is_news = target.watch.read_reports(event, target.space, now)
-                    target.rollout.read_reports(target.local, now, is_readable=event.reports is not None)
+                    target.rollout.judge.read_reports(target.local, target.watch.began_at, now)
                     if is_news or target.rollout.is_judging or target.rollout.is_stopped:
                         self.scheduler.wake(now)
                 self._refresh([target], now)

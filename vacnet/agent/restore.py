@@ -39,7 +39,8 @@ def restore(scheduler: Scheduler, restored: Restored, now: float, report_bug: _R
             scheduler.restore(name, saved, now)
     replay(scheduler, restored.machines, now, report_bug)
     for name in restored.rollouts.keys() & scheduler.targets.keys():
-        scheduler.targets[name].rollout.at_start.restore(restored.rollouts[name])
+        target = scheduler.targets[name]
+        target.rollout.restore(restored.rollouts[name], target.local)
 
 
 def replay(

@@ -21,7 +21,7 @@ def _counts(fault: Fault) -> str:
         )
         return f"one has not reported for {seconds}, but {others}"
     if fault.concern is Concern.NO_JOBS:
-        others = f"the old ones took {fault.old_jobs}" if old.count else "jobs were waiting"
+        others = f"the old ones took {fault.old_jobs}" if fault.old_jobs else "jobs were waiting"
         return f"one has taken no job in {seconds}, while {others}"
     if fault.concern is Concern.HEALTH:
         others = (

@@ -118,7 +118,7 @@ class WorkerChecks:
             one for one in self.storm.plan.faults if one.at <= self.storm.clock.now and one.until > began
         )
         is_hidden = any(one.kind in HIDES_REPORTS for one in faults)
-        return known.rollout.space_evidence.old.did_report and not is_hidden
+        return known.rollout.judge.space_evidence.old.did_report and not is_hidden
 
     def _check_floor(self, target, worker, demand):
         """The floor may also be kept in slots, by fewer and larger workers."""

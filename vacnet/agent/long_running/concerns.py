@@ -13,7 +13,7 @@ import msgspec
 from vacnet.agent.long_running.evidence import HostEvidence, SpaceEvidence
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.workers.flags import explains_no_reports
-from vacnet.agent.workers.news import Results
+from vacnet.agent.workers.news import Results, WorkerReport
 from vacnet.decide.rollout import LASTING_SECONDS
 from vacnet.gossip.evidence_rows import Concern
 
@@ -26,6 +26,8 @@ UNCHECKED_SECONDS = 300.0
 """For so long the first verdict of a health check is awaited."""
 TURNS, JOBS_MIN = 4, 20
 """Brokers serve idle workers in turn. One has been passed over if the others took so many jobs each."""
+LULL_SECONDS = 60.0
+"""A worker waits for its turn at a job, unless the old ones have taken none for so long."""
 FAILURES_MIN = 3
 """Fewer failed jobs hold a worker back only for `LASTING_SECONDS`."""
 
@@ -35,6 +37,8 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
 
     host: HostEvidence
     space: SpaceEvidence
+    is_readable: bool
+    """Whether the workers' reports can be read."""
     jobs_wait: bool
     slots: int
     """Of all the target's workers."""
@@ -53,7 +57,7 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
             return Concern.FAILED_JOBS
         if worker.activity.passes_check is False and self._is_check_trusted(worker):
             return Concern.HEALTH
-        if worker.activity.has_worked or self.host.readable_since > self.now:
+        if worker.activity.has_worked or not self.is_readable:
             return Concern.NONE
         if worker.activity.running is None:
             old = self.space.old
@@ -111,7 +115,12 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
         if results_of(worker).failed:
             is_awaited = self.has_outdated and (report.running or comparison.total.new.failed >= FAILURES_MIN)
             return Concern.FAILED_JOBS if is_recent or is_awaited else Concern.NONE
-        return Concern.FIRST_JOBS if report.running and self.has_outdated else Concern.NONE
+        return self._first_job(report) if self.has_outdated and not report.is_paused else Concern.NONE
+
+    def _first_job(self, report: WorkerReport) -> Concern:
+        if report.running:
+            return Concern.FIRST_JOBS
+        return Concern.NO_JOBS if self.now < self.space.old_job_at + LULL_SECONDS else Concern.NONE
 
     def _awaits_check(self, worker: OwnMachine) -> bool:
         activity, target = worker.activity, worker.definition
@@ -130,6 +139,11 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
 def results_of(worker: OwnMachine) -> Results:
     report = worker.activity.report
     return (report and report.results) or Results()
+
+
+def fails_all_jobs(worker: OwnMachine) -> bool:
+    results = results_of(worker)
+    return results.failed > 0 and not results.succeeded
 
 
 def is_cleared(worker: OwnMachine, fault: Concern, results_then: Results) -> bool:

@@ -28,10 +28,9 @@ class HostEvidence(msgspec.Struct):
     """One target on this host. It also follows the workers between rollouts, to know how they used to do."""
 
     row: Evidence = Evidence()
-    readable_since: float = math.inf
-    """Since when the workers' reports could be read."""
     _last: dict[str, _Counters] = msgspec.field(default_factory=dict)
     _streak: int = 0
+    _failed_at: float = -math.inf
     _succeeded_at: float = -math.inf
 
     @property
@@ -42,19 +41,24 @@ class HostEvidence(msgspec.Struct):
         self.row = Evidence(old_workers=self.row.old_workers)
 
     def read_reports(
-        self, workers: Sequence[OwnMachine], successors: Container[str], now: float, *, is_readable: bool
+        self, workers: Sequence[OwnMachine], successors: Container[str], adopted_at: float, now: float
     ) -> None:
         """Count the attempts since the last reports. A worker that leaves begins none, so it is left out."""
-        self.readable_since = min(self.readable_since, now) if is_readable else math.inf
+        if now >= self._failed_at + REMEMBERED_SECONDS:
+            self._streak = 0
         before, self._last = self._last, {}
         for worker in workers:
             is_new, report = worker.uuid in successors, worker.activity.report
-            last = before.get(worker.uuid) or (_Counters() if is_new else None)
+            last = before.get(worker.uuid) or (
+                _Counters() if is_new and worker.created_at >= adopted_at else None
+            )
             if counters := _counters_of(report, last) if report else last:
                 self._last[worker.uuid] = counters
             if not (report and last and counters):
                 continue
             added = counters.attempts - last.attempts if counters.attempts and last.attempts else Attempts()
+            if added.failed:
+                self._failed_at = now
             if is_new:
                 self._count_new(added, report)
             else:
@@ -82,7 +86,7 @@ class HostEvidence(msgspec.Struct):
             count=len(workers),
             reporting=len(reporting),
             silent=sum(one.report is not None for one in activities) - len(reporting),
-            quiet=sum(now >= one.progress_at + QUIET_SECONDS for one in reporting),
+            quiet=sum(now >= one.quiet_since + QUIET_SECONDS for one in reporting),
             healthy=verdicts.count(True),
             unhealthy=verdicts.count(False) if workers else last.unhealthy,
             start_seconds=int(max((one.start_seconds for one in activities), default=last.start_seconds)),
@@ -110,6 +114,8 @@ class SpaceEvidence(msgspec.Struct):
     comparison: Comparison = msgspec.field(default_factory=Comparison)
     old: OldWorkers = OldWorkers()
     old_jobs: int = 0
+    old_job_at: float = -math.inf
+    """When `old_jobs` last grew."""
     has_worked: bool = False
     old_leave_jobs: bool = False
     """Whether old workers are idle although jobs wait; or were, if there are none any more."""
@@ -127,13 +133,15 @@ class SpaceEvidence(msgspec.Struct):
         for factory, row in rows.items():
             last = self._last.get(factory, row)
             new, old = new + (row.new - last.new), old + (row.old - last.old)
-            self.old_jobs += max(0, row.old_jobs - last.old_jobs)
+            if row.old_jobs > last.old_jobs:
+                self.old_jobs, self.old_job_at = self.old_jobs + row.old_jobs - last.old_jobs, now
         self.comparison.add(new, old, now)
         self.old = _sum_of([row.old_workers for row in rows.values()])
         self.has_worked, self._last = any(row.has_worked for row in rows.values()), rows
 
 
 def _sum_of(hosts: Collection[OldWorkers]) -> OldWorkers:
+    hosts = [one for one in hosts if one.count] or hosts  # the others may remember much older versions
     return OldWorkers(
         count=sum(one.count for one in hosts),
         reporting=sum(one.reporting for one in hosts),

@@ -29,7 +29,7 @@ def next_faulty(
         for one in workers
         if one.activity.is_faulty
         and target.rollout.group_of(one, now) not in plan.irreplaceable
-        and not target.rollout.is_suspected(one)
+        and not target.rollout.judge.is_suspected(one)
     ]
     watch.faulty_since = min(watch.faulty_since, now) if faulty else math.inf
     if not faulty or _is_behind(target, now):

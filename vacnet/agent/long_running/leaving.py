@@ -74,8 +74,9 @@ class Leaving(msgspec.Struct):
         target = self.target
         workers = [one for one in target.local.unfinished() if one.is_serving]
         follow_replacements(target)
-        if (workers or target.rollout.is_active) and (reason := self._why_none_stays()):
-            target.rollout.at_start.forget_replaced()
+        is_rolling_out = target.rollout.is_active or target.rollout.is_stopped
+        if (workers or is_rolling_out) and (reason := self._why_none_stays()):
+            target.rollout.note_none_stays()
             return [self._ask(one, reason) for one in workers]
         if not workers:
             target.watch.faulty_since = target.watch.surplus_since = math.inf
@@ -129,8 +130,11 @@ class Leaving(msgspec.Struct):
         return any(one.live and not one.row.doubted for one in target.space.others())
 
     def _is_dismissed(self, worker: OwnMachine) -> bool:
-        """A worker that has stopped the rollout stays for the admin to look at, unless it does harm."""
-        fault, sums = self.target.rollout.fault_of(worker), self.target.space.replacement
+        """A worker that has stopped the rollout may yet recover, so it stays unless it does harm."""
+        own, sums = self.target.rollout, self.target.space.replacement
+        fault = own.judge.fault_of(worker)
+        if own.is_outdated(worker) and own.judge.is_discredited(worker):
+            return sums.outdated_serving > 1
         return bool(fault and sums.outdated_serving) and (fault is Concern.FAILED_JOBS or not sums.is_stopped)
 
     def _over_host_cap(self, workers: Sequence[OwnMachine]) -> Iterator[AskToLeave]:
@@ -209,5 +213,5 @@ class Leaving(msgspec.Struct):
         self.target.space.mark_changed()
         self.due = self.now
         is_heard = machine.activity.has_reported or explains_no_reports(machine.definition.command)
-        hangs = not is_heard and self.target.rollout.evidence.readable_since <= self.now
+        hangs = not is_heard and self.target.watch.is_readable
         return AskToLeave(machine.uuid, self.now, "", reason, by_signal=True, hangs_at_start=hangs)

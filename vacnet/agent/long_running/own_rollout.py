@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
@@ -11,14 +11,13 @@ from vacnet.agent.events import PersistRollout
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.long_running.at_start import AtStart
 from vacnet.agent.long_running.census import Group
-from vacnet.agent.long_running.concerns import Look
-from vacnet.agent.long_running.evidence import HostEvidence, SpaceEvidence
+from vacnet.agent.long_running.concerns import Look, fails_all_jobs
+from vacnet.agent.long_running.judge import Judge
 from vacnet.agent.long_running.trials import Fault, Trial, passes_at
 from vacnet.agent.own_machine import EndKind, OwnMachine
 from vacnet.agent.self_check import SelfCheck
-from vacnet.agent.space_target import SpaceTarget
 from vacnet.decide.placement import Allocation
-from vacnet.decide.rollout import LASTING_SECONDS, Replacement
+from vacnet.decide.rollout import LASTING_SECONDS, Replacement, RolloutStart
 from vacnet.gossip.evidence_rows import Concern
 from vacnet.gossip.rows import Rollout
 from vacnet.outcomes import Kind, Outcome
@@ -92,19 +91,18 @@ class OwnRollout(msgspec.Struct):
     """A successor could not be created. That counts as a failure only until the next attempt."""
     is_judging: bool = False
     """Whether any host replaces machines or has one on trial, so that all hosts collect evidence."""
-    evidence: HostEvidence = msgspec.field(default_factory=HostEvidence)
-    space_evidence: SpaceEvidence = msgspec.field(default_factory=SpaceEvidence)
+    judge: Judge = msgspec.field(default_factory=Judge)
     _began_at: float = math.inf
     _judged_at: float = math.inf
     """When `is_judging` last became true, and false; infinity if that is long ago."""
-    _trials: dict[str, Trial] = msgspec.field(default_factory=dict)
-    """Of the successors, by UUID."""
     _passed: int = 0
     _succeeded: set[str] = msgspec.field(default_factory=set)
     """The successors that have passed, and in which jobs have succeeded."""
     _lasts_at: float = math.inf
     """When the first successor that passed is `LASTING_SECONDS` old."""
     _failures: list[Failure] = msgspec.field(default_factory=list)
+    _has_fault: bool = False
+    """Whether a successor on any host has failed although it ran."""
     _usual_exit_at: float = -math.inf
     """When a worker that was no successor last exited with an error after some jobs."""
     _fails_anyway: bool = False
@@ -119,6 +117,11 @@ class OwnRollout(msgspec.Struct):
         """When the groups can be trusted. Before, each host would give up its own outdated workers first."""
         return max(self.at_start.began_at, self.active_since) + NEWS_SECONDS if self.is_active else -math.inf
 
+    def restore(self, saved: RolloutStart, local: LocalTarget) -> None:
+        self.at_start.restore(saved)
+        workers = (one for one in local.unfinished() if one.is_serving)
+        self.judge.unjudged = {one.uuid for one in workers if one.created_at >= saved.began_at}
+
     def follow_revision(self, local: LocalTarget) -> bool:
         """Begin again if the target runs something else now; return whether it does."""
         before, self.revision = self.revision, local.target.revision or self.revision
@@ -126,16 +129,15 @@ class OwnRollout(msgspec.Struct):
             if self._failures:  # that was the revision's fault, although no other host has tried it
                 local.self_check = SelfCheck(saved_suspicion=local.self_check.saved_suspicion)
                 local.error_code, local.error_at = 0, None
+            self.judge.end_trials()
             self._forget_passes()
-            self.has_run, self._trials, self._failures, self.not_made_until = False, {}, [], -math.inf
+            self.has_run, self._failures, self.not_made_until = False, [], -math.inf
             self.stalled_since = math.inf
         return is_new
 
     def _forget_passes(self) -> None:
         self._passed, self._succeeded, self._lasts_at = 0, set(), math.inf
-        self.evidence.begin_again()
-        self.space_evidence = SpaceEvidence()
-        self._trials = {uuid: one for uuid, one in self._trials.items() if one.fault or not one.has_passed}
+        self.judge.begin_again()
 
     def follow_space(self, sums: Replacement, now: float) -> None:
         """Errors that stopped the replacing outlast the last outdated machine, and passes do for a while."""
@@ -146,6 +148,7 @@ class OwnRollout(msgspec.Struct):
             self._failures = []
         self.active_since = min(self.active_since, now) if sums.is_active else math.inf
         self.at_start.follow(self.revision, now, is_active=sums.is_active)
+        self._has_fault = bool(sums.fault)
         was_judging, self.is_judging = self.is_judging, sums.is_active or sums.on_trial > 0
         if self.is_judging != was_judging:
             self._judged_at = math.inf if self.is_judging else now
@@ -163,6 +166,12 @@ class OwnRollout(msgspec.Struct):
         if is_awaited:
             self.has_run, self._fails_anyway = bool(self.has_run), False
 
+    def note_none_stays(self) -> None:
+        """This host is to have no workers. That is how the admin overrides a verdict."""
+        self.at_start.forget_replaced()
+        self.judge.forget_old_workers()
+        self._failures = [one for one in self._failures if not one.fault]
+
     def forget_failures(self, *, since: float = -math.inf) -> None:
         self._failures = [one for one in self._failures if one.at < since]
 
@@ -178,19 +187,11 @@ class OwnRollout(msgspec.Struct):
         """Return whether a machine is a successor that has yet to pass."""
         if not (machine.is_serving or machine.is_idle) or machine.leave_by is not None:
             return False
-        if trial := self._trials.get(machine.uuid):
+        if trial := self.judge.trials.get(machine.uuid):
             return not (trial.has_passed or self.stands_by)
-        is_doubted = self.is_active or (self.is_stopped and bool(self._failures))
-        return is_doubted and self._is_current(machine) and now < passes_at(machine)
-
-    def is_suspected(self, machine: OwnMachine) -> bool:
-        trial = self._trials.get(machine.uuid)
-        return trial is not None and bool(trial.suspicion)
-
-    def fault_of(self, machine: OwnMachine) -> Concern:
-        """Return why a successor that never passed has failed."""
-        trial = self._trials.get(machine.uuid)
-        return trial.fault.concern if trial and trial.fault and not trial.has_passed else Concern.NONE
+        is_doubted = self.is_active or (self.is_stopped and (bool(self._failures) or self._has_fault))
+        is_due = machine.uuid in self.judge.unjudged or (is_doubted and now < passes_at(machine))
+        return is_due and self._is_current(machine)
 
     @property
     def fault(self) -> Fault | None:
@@ -246,46 +247,17 @@ class OwnRollout(msgspec.Struct):
 
     # --- trials -----------------------------------------------------------------------------------------
 
-    def read_reports(self, local: LocalTarget, now: float, *, is_readable: bool) -> None:
-        workers = [one for one in local.unfinished() if one.is_serving]
-        self.evidence.read_reports(workers, self._trials, now, is_readable=is_readable)
-        self.evidence.look_at_old(self._old_workers(workers), now)
-
-    def _old_workers(self, machines: Iterable[OwnMachine]) -> list[OwnMachine]:
-        proven = (one for one in machines if one.is_serving and one.proved_at is not None)
-        return [one for one in proven if one.uuid not in self._trials]
-
-    def look(self, space: SpaceTarget, now: float) -> Look:
-        """Add up the evidence of all hosts."""
-        jobs_wait = space.status.demand.waiting > 0
-        if self.is_judging:
-            self.evidence.look_at_old(self._old_workers(space.local.unfinished()), now)
-            rows = {name: one.row.rollout.evidence for name, one in space.totals.rollouts.items()}
-            rows[space.factory] = self.evidence.row
-            self.space_evidence.read(
-                {name: row for name, row in rows.items() if row}, now, jobs_wait=jobs_wait
-            )
-        return Look(
-            host=self.evidence,
-            space=self.space_evidence,
-            jobs_wait=jobs_wait,
-            slots=space.status.jobs_unproven,
-            has_outdated=space.replacement.outdated > 0,
-            is_accepted=not self.is_judging
-            or (space.replacement.passed > 0 and not self.space_evidence.old.count),
-            may_pass_early="fizzle_seconds" not in space.local.target.places,
-            now=now,
-        )
-
     def review(self, local: LocalTarget, look: Look) -> float:
         """Note which successors have started, passed or failed; return when time alone changes the row."""
         now, due = look.now, [self.not_made_until]
+        if self.stands_by:
+            self.judge.end_trials()
         for machine in filter(self._is_current, local.unfinished()):
             if self._is_on_trial(machine, now):
-                self._trials.setdefault(machine.uuid, Trial())
-            if trial := self._trials.get(machine.uuid):
+                self.judge.begin_trial(machine, now)
+            if trial := self.judge.trials.get(machine.uuid):
                 self._review_trial(machine, trial, look)
-                due.append(trial.due(machine, look))
+                due += [trial.due(machine, look), trial.lasts_until]
             if trial.has_passed and not trial.fault if trial else now >= passes_at(machine):
                 self._note_work(machine, now)
             due.append(passes_at(machine))
@@ -335,7 +307,7 @@ class OwnRollout(msgspec.Struct):
 
     def note_end(self, machine: OwnMachine, outcome: Outcome, now: float, *, ran_jobs: bool) -> None:
         """Count a machine that has ended, if it was a successor. `ran_jobs` is known only for errors."""
-        trial = self._trials.pop(machine.uuid, None)
+        trial = self.judge.drop(machine)
         was_on_trial = trial is not None and not trial.has_passed
         is_young = trial is not None and now < machine.created_at + LASTING_SECONDS
         is_watched = was_on_trial or is_young or self.is_active
@@ -346,7 +318,11 @@ class OwnRollout(msgspec.Struct):
         if is_asked or not self._is_current(machine) or (trial and trial.fault):
             return
         exits_as_usual = ran_jobs and min(now, self._began_at) < self._usual_exit_at + LASTING_SECONDS
-        if machine.end_kind in {EndKind.OK, EndKind.EMPTIED} or (exits_as_usual and was_on_trial):
+        has_finished = not (is_error or machine.proved_at is None or (trial and trial.suspicion))
+        if was_on_trial and has_finished and fails_all_jobs(machine):
+            return  # the comparison has its results
+        passes = was_on_trial and (exits_as_usual or has_finished)
+        if passes or machine.end_kind in {EndKind.OK, EndKind.EMPTIED}:
             self._note_work(machine, math.inf)
             if trial:
                 self._count_pass(machine, trial)
@@ -358,7 +334,7 @@ class OwnRollout(msgspec.Struct):
             )
 
     def note_not_made(self, machine: OwnMachine, failed_until: float) -> None:
-        was_on_trial = self._trials.pop(machine.uuid, None) is not None
+        was_on_trial = self.judge.drop(machine) is not None
         if (was_on_trial or self.is_active) and self._is_current(machine) and not self._fails_anyway:
             self.not_made_until = failed_until
 
@@ -389,6 +365,6 @@ class OwnRollout(msgspec.Struct):
             at_start=self.at_start.count(machines) if self.is_active else 0,
             succeeded=len(self._succeeded),
             fault=self.fault.concern if self.fault else Concern.NONE,
-            waits_for=max((one.waits_for for one in self._trials.values()), default=Concern.NONE),
-            evidence=self.evidence.row if self.is_judging and local.target.is_long_running else None,
+            waits_for=self.judge.waits_for,
+            evidence=self.judge.evidence.row if self.is_judging and local.target.is_long_running else None,
         )

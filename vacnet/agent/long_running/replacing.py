@@ -36,7 +36,10 @@ class Replacing(msgspec.Struct):
         target, own = self.target, self.target.rollout
         if target.demand.kind is DemandKind.UNANSWERED:  # workers most likely lack their broker too
             own.forget_failures(since=target.space.status.answered_at)
-        self.due = own.review(target.local, own.look(target.space, self.now))
+        look = own.judge.look(
+            target.space, self.now, is_judging=own.is_judging, is_readable=target.watch.is_readable
+        )
+        self.due = own.review(target.local, look)
         awaited = Replacement(is_awaited=review_trial(target, self.capacity.host.facts))
         others = awaited.plus([one.row.rollout for one in target.space.totals.rollouts.values()])
         own.follow_space(others.plus([own.row(target.local, self.now)]), self.now)

@@ -27,7 +27,7 @@ class Fault(msgspec.Struct, frozen=True):
     seconds: float
     """For how long it had been suspected."""
     old_jobs: int
-    """Those that the old workers took since it began to report."""
+    """Those that the old workers took since it began to report; 0 if workers do not count their jobs."""
     results: Results
     old: OldWorkers
     compared: Round
@@ -37,6 +37,8 @@ class Fault(msgspec.Struct, frozen=True):
 class Trial(msgspec.Struct):
     """One successor."""
 
+    lasts_until: float = -math.inf
+    """Before this time, it does not pass by its age."""
     is_running: bool = False
     has_passed: bool = False
     has_succeeded: bool = False
@@ -50,6 +52,10 @@ class Trial(msgspec.Struct):
     _suspected_at: float = math.inf
     _old_jobs_before: int = 0
 
+    @property
+    def is_sound(self) -> bool:
+        return self.has_passed and not (self.fault or self.suspicion)
+
     def review(self, machine: OwnMachine, look: Look) -> None:
         if self.fault and is_cleared(machine, self.fault.concern, self.fault.results):
             self.fault = None
@@ -57,7 +63,7 @@ class Trial(msgspec.Struct):
         if machine.is_serving and machine.running and not self.fault:
             self._suspect(machine, look)
             concern = self.suspicion or look.unproven(machine)
-        is_old_enough = look.now >= passes_at(machine)
+        is_old_enough = look.now >= max(passes_at(machine), self.lasts_until)
         self.waits_for = concern if is_old_enough and not (self.has_passed or self.fault) else Concern.NONE
         if concern or self.fault or machine.leave_by is not None:
             return
@@ -71,7 +77,10 @@ class Trial(msgspec.Struct):
         if (concern := look.suspicion(worker, self._old_jobs_before)) is not self.suspicion:
             self.suspicion, self._suspected_at = concern, look.now
         if look.now >= self.due(worker, look):
-            seconds, old_jobs = look.now - self._suspected_at, look.space.old_jobs - self._old_jobs_before
+            seconds, report = look.now - self._suspected_at, worker.activity.report
+            old_jobs = (
+                look.space.old_jobs - self._old_jobs_before if report and report.done is not None else 0
+            )
             facts = results_of(worker), look.space.old, look.space.comparison.total
             self.fault = Fault(concern, worker.uuid, seconds, old_jobs, *facts)
             self.suspicion = Concern.NONE

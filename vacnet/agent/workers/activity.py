@@ -47,6 +47,8 @@ class Activity(msgspec.Struct):
     start_seconds: float = 0.0
     """The time until its first report; 0 if that is not known."""
     progress_at: float = -math.inf
+    quiet_since: float = math.inf
+    """Since when its reports have shown no job."""
     faulty_since: float = math.inf
     is_busy: bool = False
     """Whether it may have a job: it has said so lately, or has fallen silent."""
@@ -105,6 +107,8 @@ class Activity(msgspec.Struct):
         last, self.report = self.report, report
         if report is None or last is None or _may_be_working(last, report):
             self.progress_at = now
+        is_quiet = report and last and not report.running and report.done == last.done
+        self.quiet_since = min(self.quiet_since, now) if is_quiet else math.inf
         self.has_reported |= report is not None
         self.has_worked |= report is not None and bool(report.running or report.done)
         self.is_overdue = queue.until >= max(self.progress_at, queue.since) + STUCK_SECONDS

@@ -38,6 +38,8 @@ class WorkerWatch(msgspec.Struct):
     """Since when a busy worker of this host has been surplus."""
     awaits_idle: bool = False
     """Whether a worker would leave if it were idle."""
+    is_readable: bool = False
+    """Whether the workers' reports could be read lately."""
     _counted: dict[str, WorkerReport] = msgspec.field(default_factory=dict)
     _valid_until: float = math.inf
     _counters: QueueCounters | None = None
@@ -56,6 +58,7 @@ class WorkerWatch(msgspec.Struct):
             if is_first and machine.created_at >= self.began_at:
                 machine.activity.start_seconds = now - (machine.started_at or now)
             machine.activity.read(_understood(reports.get(machine.uuid), machine), waiting, now)
+        self.is_readable = event.reports is not None
         local.invalidate_counts()
         space.mark_changed()
         self._valid_until = now + max(VALID_SECONDS_MIN, VALID_PERIODS * local.target.work_seconds)
@@ -99,7 +102,7 @@ class WorkerWatch(msgspec.Struct):
             for machine in space.local.unfinished():
                 machine.activity.forget()
             self.read_reports(WorkersReported(space.local.target.name, ()), space, now)
-            self._valid_until = math.inf
+            self._valid_until, self.is_readable = math.inf, False
 
     def next_change(self, now: float) -> float:
         """Return when `expire` is due, or the row changes although no news comes."""
