@@ -9,7 +9,7 @@ from tests.unit.cli.push_site import PushSite, check_wording, set_version, versi
 from vacnet.api import client
 from vacnet.api.rollouts import SpaceRollout, TargetRollout
 from vacnet.cli import rollout
-from vacnet.cli.push import course
+from vacnet.cli.push import course, follow
 from vacnet.exits import Exit
 from vacnet.problems import Problem
 
@@ -137,15 +137,18 @@ def test_a_later_push_ends_the_wait_at_once_and_is_not_rolled_back(site, end):
     assert (done.returncode, site.versions()) == (Exit.FAILED, [3] * 3)
 
 
-def test_wait_is_refused_without_a_factory(site, monkeypatch):
+def test_without_a_factory_a_wait_ends_and_an_automatic_rollback_is_refused(site, monkeypatch):
     found = course.find_site
 
     def without_factory(*arguments):
         return replace(one := found(*arguments), own=replace(one.own, state="unknown"))
 
     monkeypatch.setattr(course, "find_site", without_factory)
-    check_wording(done := deploy(site, 2, DONE, "--wait"))
+    check_wording(done := deploy(site, 2, DONE, "--undo-on-failure"))
     assert (done.returncode, site.versions()) == (Exit.NO_DAEMON, [2, 1, 1])
+    monkeypatch.setattr(follow, "START_SECONDS", 0.0)
+    check_wording(done := site.run("--yes", "--wait"))
+    assert (done.returncode, site.versions()) == (Exit.NO_DAEMON, [2, 2, 2])
 
 
 def test_the_wait_ends_if_the_factory_stays_away(site, monkeypatch):

@@ -9,18 +9,22 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from vacnet.api.client import ClientError, poll
 from vacnet.cli import output
 from vacnet.cli.push import report
-from vacnet.cli.push.run import Choices, Done, push_to_site
+from vacnet.cli.push.run import Choices, Done, no_factory, push_to_site
 from vacnet.cli.rollout import RolloutError, wait_for_rollout
 from vacnet.command_errors import CommandError
 from vacnet.console.rollouts import finished
+from vacnet.gossip.liveness import Liveness
 from vacnet.site.push.plan import Goal, last_good
 from vacnet.site.push.verdicts import Verdicts
 from vacnet.site.via import client_in
 
 BAD_VERSION = frozenset({"rollout.stopped", "rollout.no-room"})
 """The failures that other settings can cure. The rest are about hosts, time, or other pushes."""
+START_SECONDS = 45.0
+"""How long a factory that did not run before the push may take to start."""
 
 
 class Follower:
@@ -51,6 +55,8 @@ class Follower:
         sys.stdout.flush()
         with closing(done.hosts):
             verdicts = Verdicts(done.plan)
+            if done.site.own.state != Liveness.LIVE:
+                self._await_factory(verdicts)
             reach = partial(client_in, done.site) if done.site.is_remote else None
             try:
                 state = wait_for_rollout(
@@ -66,6 +72,16 @@ class Follower:
             if done.plan.history.versions[0].has_failed and all(one.has_run for one in state.targets):
                 verdicts.record(has_failed=False)
         print(finished(state), file=sys.stderr if self._choices.json else sys.stdout, flush=True)
+
+    def _await_factory(self, verdicts: Verdicts) -> None:
+        site, timeout = self._done.site, self._choices.timeout
+        for answer in poll(
+            site.client.peers, START_SECONDS if timeout is None else min(timeout, START_SECONDS)
+        ):
+            verdicts.check_in_force()
+            if not isinstance(answer, ClientError):
+                return
+        raise no_factory(site, "the settings were pushed, but their rollout is unknown")
 
     def _with_advice(self, failure: RolloutError) -> CommandError:
         """Correct the advice of the factory, which does not know that `--undo` restores a failed push."""

@@ -73,11 +73,9 @@ class Done(msgspec.Struct, frozen=True):
 
 def check_before_push(site: Site, choices: Choices) -> None:
     """Raise CommandError for what is known to go wrong, before any host is changed."""
-    if choices.wait and site.own.state != Liveness.LIVE:
-        where = f"on {site.own.name}" if site.is_remote else "on this host"
-        text = f"nothing was changed, because --wait needs a factory {where}, and none responds"
-        remedy = "start the factory, or push through a host that runs one with --from DIRECTORY --via HOST"
-        raise CommandError("push.no-factory", text, remedy, exit_code=Exit.NO_DAEMON)
+    # A plain --wait goes on, because this push may be what lets the factory start.
+    if site.own.state != Liveness.LIVE and (choices.undo_on_failure or (choices.wait and site.is_remote)):
+        raise no_factory(site, "nothing was changed")
     if choices.undo or choices.checkout:
         return
     _check_here(site.config)
@@ -87,6 +85,13 @@ def check_before_push(site: Site, choices: Choices) -> None:
         if choices.undo_on_failure:
             raise CommandError(problem.code, text, remedy)
         output.print_message(f"warning: {Problem(problem.code, text, remedy)}")
+
+
+def no_factory(site: Site, result: str) -> CommandError:
+    where = f"on {site.own.name}" if site.is_remote else "on this host"
+    text = f"{result}, because --wait needs a factory {where}, and none responds"
+    remedy = "start the factory, or push through a host that runs one with --from DIRECTORY --via HOST"
+    return CommandError("push.no-factory", text, remedy, exit_code=Exit.NO_DAEMON)
 
 
 def _why_no_undo(config: Path) -> list[Problem]:
