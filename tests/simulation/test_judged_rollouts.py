@@ -85,6 +85,13 @@ def test_an_outage_that_fails_the_jobs_and_checks_of_all_workers_stops_nothing(m
     assert site.serving() == [NEW] * 12
 
 
+def test_a_health_command_that_fails_in_the_old_workers_too_stops_nothing(monkeypatch):
+    site = JudgedSite(monkeypatch, 1, 4, 'worker_health_command = "true"\n', check="own")
+    site.outage = site.clock.now, math.inf
+    site.deploy(NEW)
+    assert not any(site.watch(1) is not None and site.is_stopped for _ in range(150))
+
+
 def test_an_outage_just_after_a_rollout_is_not_blamed_on_the_version(monkeypatch):
     site = JudgedSite(monkeypatch, check="image")
     site.roll_out(NEW)
@@ -144,6 +151,12 @@ def test_a_version_that_fails_jobs_gets_no_more_of_them(monkeypatch):
     assert (site.fault, site.failed[FAILS]) == (Concern.FAILED_JOBS, failed)
 
 
+def test_a_worker_that_fails_jobs_leaves_although_it_is_needed(monkeypatch):
+    site = JudgedSite(monkeypatch, 1, 2)
+    site.roll_out(FAILS)
+    assert site.watch(5) == [OLD]
+
+
 def test_a_deaf_worker_is_found_although_no_job_waits(monkeypatch):
     site = JudgedSite(
         monkeypatch, 1, 16, "min_machines_running = 8\n", "jobs_per_hour = 5000\nwork_seconds = 1"
@@ -178,6 +191,13 @@ def test_a_failing_check_of_the_image_counts_only_if_the_old_workers_pass_it(mon
     site = JudgedSite(monkeypatch, 1, 4, check="image")
     site.outage = 0, math.inf
     site.watch(100)
+    site.roll_out(UNHEALTHY)
+    assert site.serving() == [UNHEALTHY] * 4
+
+
+def test_a_check_of_the_image_that_the_old_workers_lack_stops_nothing(monkeypatch):
+    site = JudgedSite(monkeypatch, 1, 4, shows_results=False)
+    site.check = "image"
     site.roll_out(UNHEALTHY)
     assert site.serving() == [UNHEALTHY] * 4
 
