@@ -19,7 +19,7 @@ from typing import TypeVar
 import structlog
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Target
+from vacnet.config.model import PROXY_OPTION, Model, Target
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.host import host_directories
 from vacnet.machines.directory import remove
@@ -57,12 +57,14 @@ def copy_files(spec: Spec, site_files: str, more: Iterable[Path] = ()) -> Copies
         return {}
     mounts = host_directories(target)
     written = [_real(one.source) for one in mounts if not one.read_only]
+    watched = (one.source for one in mounts if one.read_only and one.source.is_relative_to(site_files))
+    renewed = list(_credentials(target))
     paths = {
         path
-        for path in map(_real, (*more, *(one.source for one in mounts if one.read_only)))
+        for path in map(_real, (*more, *watched))
         if path.is_relative_to(_real(site_files)) and os.path.lexists(path)
         if not any(map(path.is_relative_to, written))
-        if not (target.token_file and _real(target.token_file).is_relative_to(path))  # it is renewed
+        if not any(one.is_relative_to(path) for one in renewed)
     }
     try:
         if paths and not exists(folder):  # a start may be repeated while the machine runs
@@ -99,6 +101,16 @@ async def copying(spec: Spec, job: Callable[[], T]) -> T:
 def as_originals(command: str, directory: Path | str) -> str:
     """Return a command that works after the machine's end too, when its copies are gone."""
     return command.replace(f"{directory}/{COPIES}/", "/")
+
+
+def _credentials(target: Target) -> Iterator[Path]:
+    """Yield the files whose renewal outdates no worker, both before and after their last link."""
+    proxy = target.user_data_files.get(PROXY_OPTION)
+    for name in filter(
+        None, (target.token_file, target.user_data_proxy_cert, target.user_data_proxy_key, proxy)
+    ):
+        path = Path(target.files_directory, name)
+        yield from (_real(path), _real(path.parent) / path.name)
 
 
 def _real(path: Path | str) -> Path:

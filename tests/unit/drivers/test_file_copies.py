@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from tests.unit.cli.push_site import listing, write
 from tests.unit.drivers.spec_samples import sample_spec
-from vacnet.config.model import Target
+from vacnet.config.model import PROXY_OPTION, Target
 from vacnet.drivers import file_copies
 from vacnet.drivers.file_copies import COPIES, as_originals, with_mounts_copied
 
@@ -57,6 +57,22 @@ async def test_what_must_stay_current_is_not_copied(shop, tmp_path):
     await mounts_of(shop, token_file=f"{shop}/token")
     await mounts_of(shop, idle_seconds=0)
     assert list((tmp_path / "machine").iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    "option", ["token_file", "user_data_proxy_cert", "user_data_proxy_key", PROXY_OPTION]
+)
+async def test_a_directory_with_a_credential_is_not_copied_even_if_that_is_a_link(shop, tmp_path, option):
+    (shop / "current").symlink_to(tmp_path / "monday")
+    given = (
+        {"user_data_files": {option: "current"}} if option == PROXY_OPTION else {option: f"{shop}/current"}
+    )
+    assert await mounts_of(shop, files_directory=str(shop), **given) == (f"{shop}:/app:ro",)
+
+
+async def test_a_mount_through_a_link_into_files_is_not_copied_because_edits_outdate_nothing(shop, tmp_path):
+    (tmp_path / "app").symlink_to(shop)
+    assert await mounts_of(shop, f"{tmp_path}/app:/app:ro") == (f"{tmp_path}/app:/app:ro",)
 
 
 @pytest.mark.parametrize("limit", ["FILES_MAX", "BYTES_MAX", "DEPTH_MAX", "a pipe"])
