@@ -101,6 +101,11 @@ def read_ownership(
     return Ownership(files, frozenset(own), frozenset(one for folder in shared for one in lineage(folder)))
 
 
+def own_settings(config: Path) -> list[dict[str, Any]]:
+    """Return the parsed settings files that belong to this host."""
+    return [_read_toml(path) for path in (config / "vacnet.toml", *(config / "conf.d").glob("*.local.toml"))]
+
+
 def _x509_files(config: Path) -> Iterator[str]:
     """Yield the credentials that have the default names. A target looks for them above its folder."""
     for directory, folders, names in os.walk(config.absolute() / "files"):

@@ -67,6 +67,8 @@ def test_no_host_is_changed_if_one_rejects_the_checkout(site, checkout):
     [
         ('environment_file = "app.env"', VARIABLES),
         ('environment_file = "app.env"', "files/app/app.env"),
+        ('environment_file = "files/app.env"', "files/app.env"),
+        ('mounts = ["{config}/files/app:/app:ro"]\nenvironment.KEY = "/app/key"', "files/app/key"),
         ('user_data_file_key = "keys/key.pem"', "files/app/keys/key.pem"),
         ('prolog_command = "/bin/true --key={config}/files/key"', "files/key"),
         ('mounts = ["{config}/files/keys:/keys:ro"]', "files/keys/deep/key"),
@@ -80,6 +82,22 @@ def test_a_file_that_the_settings_refer_to_stays_until_they_no_longer_do(site, c
     (checkout / "conf.d/more.toml").unlink()
     assert site.push("--from", checkout) == {}
     assert not any((host / path).exists() for host in site.hosts)
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "path"),
+    [
+        ("vacnet.toml", '[runtimes.docker]\nauth_file = "{config}/files/auth.json"\n', "files/auth.json"),
+        ("conf.d/own.local.toml", USES_VARIABLES, "files/app/app.env"),
+    ],
+    ids=["main", "local"],
+)
+def test_a_file_stays_if_only_the_own_settings_of_a_host_refer_to_it(site, checkout, file, text, path):
+    push_secret(site, path)
+    with (site.hosts[2] / file).open("a") as settings:
+        settings.write(text.format(config=site.hosts[2]))
+    assert site.push("--from", checkout) == {}
+    assert (site.versions(), modes(site, path)) == ([2] * 3, {0o600})
 
 
 def test_the_target_of_a_link_stays_and_a_file_deleted_from_a_mounted_directory_does_not(site, checkout):

@@ -10,7 +10,7 @@ import os
 import stat
 import subprocess
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -111,13 +111,16 @@ class Checkout:
             mode &= _OWNER_ONLY
         return replace(old, mode=mode, content=new.content)
 
-    def needed_from(self, present: Mapping[str, Entry], tree: Tree) -> dict[str, Entry]:
+    def needed_from(
+        self, present: Mapping[str, Entry], tree: Tree, more: Iterable[str] = ()
+    ) -> dict[str, Entry]:
         """Return those of a host's files that the tree lacks, although its settings or links refer to them.
 
         A directory that the tree has is complete as it is, or no file could ever be deleted from it.
+        `more` is what the hosts' own settings refer to.
         """
         needed: dict[str, Entry] = {}
-        ahead = {*self._references.paths, *self._link_targets(tree.paths)}
+        ahead = {*self._references.paths, *more, *self._link_targets(tree.paths)}
         while ahead := ahead.difference(tree.paths, FOLDERS):
             above = {one for path in ahead for one in lineage(path)}
             links = {path for path in above if path in present and present[path].kind == "link"}

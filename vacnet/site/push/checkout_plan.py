@@ -65,9 +65,10 @@ class CheckoutPlanner(Planner):
         tree = replace(tree, paths=tree.paths | checkout.needed_from(present.paths, tree))
         self._survey(Compare(tree))
         compared = tree
-        for host in self._reached():  # the own host may have lost a file that the others still have
+        referred = {path for host in self._receivers() for path in host.survey.referred}
+        for host in self._receivers():  # the own host may have lost a file that the others still have
             removed = {path: entry for path, entry in host.survey.differing.items() if entry}
-            if needed := checkout.needed_from(removed, tree):
+            if needed := checkout.needed_from(removed, tree, referred):
                 self._contents.add_tree(Tree(needed), host)
                 tree = replace(tree, paths=tree.paths | needed)
         if tree is not compared:

@@ -10,6 +10,7 @@ SENT = (
     "vacnet.problems",
     "vacnet.host.pushes",
     "vacnet.host.shared_files",
+    "vacnet.site.push.references",
     *(
         f"vacnet.site.push.far.{name}"
         for name in (

@@ -17,6 +17,7 @@ from vacnet.host.shared_files import (
     Ownership,
     is_ignored,
     lineage,
+    own_settings,
     read_ownership,
     walk,
 )
@@ -25,6 +26,7 @@ from vacnet.site.push.far.entries import Entries, can_share, check_tree
 from vacnet.site.push.far.layout import last_push
 from vacnet.site.push.far.messages import Compare, Entry, History, Survey, Tree, digest_of
 from vacnet.site.push.far.switch import interrupted, why_not_replaceable
+from vacnet.site.push.references import find_references
 
 SETTINGS_FILE = re.compile(r"conf\.d/[^/]*\.toml")
 _NO_CONTENT = (hashlib.sha256().hexdigest(), os.devnull)
@@ -126,7 +128,16 @@ class Comparison:
             own=tuple(sorted(path for path in own if path.rpartition("/")[0] not in own)),
             is_interrupted=bool(interrupted(self.config)),
             obstacle=self.obstacle(),
+            referred=self._referred(),
         )
+
+    def _referred(self) -> tuple[str, ...]:
+        if not (removed := self.now.keys() - self.wanted):
+            return ()
+        # The host's [defaults] apply to the folders of the shared targets too.
+        targets: dict[str, object] = {one.removeprefix("files/"): {} for one in self.ownership.shared_folders}
+        found = find_references([*own_settings(self.config), {"targets": targets}], self.config)
+        return tuple(sorted(found.paths & removed))
 
     def _is_text(self, path: str) -> bool:
         status = self.found.get(path) if SETTINGS_FILE.fullmatch(path) else None

@@ -118,6 +118,8 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     is_interrupted: bool
     obstacle: Problem | None
     """Why the host could not switch."""
+    referred: tuple[str, ...] = ()
+    """What the tree would remove, although the host's own settings refer to it."""
 
 
 class StartsQuestion(msgspec.Struct, frozen=True):
