@@ -81,6 +81,8 @@ class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
     """With `try=1`: whether a worker has yet to show that the new version runs."""
     has_changed: bool = False
     """Whether what the target runs has changed since the wait began, or just before."""
+    is_latest: bool = False
+    """Whether the last push, or an edit since, has changed the target."""
 
 
 class SpaceRollout(Response, frozen=True, kw_only=True):

@@ -109,13 +109,19 @@ def test_after_two_broken_pushes_the_advice_and_a_plain_undo_name_the_good_one(s
         (replace(DONE, left_on=("wn3",)), Exit.FAILED),
         (replace(STOPPED, problem=Problem("restart.not-fetched", "no registry")), Exit.FAILED),
         (DONE, Exit.NO_DAEMON),
+        (replace(STOPPED, has_changed=False), Exit.FAILED),
     ],
-    ids=["timeout", "workers on a host that is down", "registry", "host that is down"],
+    ids=["timeout", "workers on a host that is down", "registry", "host that is down", "other target"],
 )
 def test_only_a_bad_version_is_rolled_back(site, end, code):
     site.down.add(site.hosts[2])
     assert deploy(site, 2, end, "--undo-on-failure", "--timeout", "0").returncode == code
     assert site.versions() == [2, 2, 1]
+
+
+def test_a_bad_version_that_was_edited_long_before_its_push_is_rolled_back(site):
+    deploy(site, 2, replace(STOPPED, has_changed=False, is_latest=True), "--undo-on-failure")
+    assert site.versions() == [1] * 3
 
 
 def test_a_bad_version_is_rolled_back_although_a_host_is_down(site):

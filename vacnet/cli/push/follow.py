@@ -127,7 +127,8 @@ class Follower:
 
 
 def _is_bad_version(failure: RolloutError) -> bool:
-    return failure.problem.code in BAD_VERSION
+    is_ours = failure.target is not None and (failure.target.has_changed or failure.target.is_latest)
+    return is_ours and failure.problem.code in BAD_VERSION
 
 
 def _has_never_run(failure: RolloutError) -> bool:

@@ -165,6 +165,7 @@ class RolloutQuery(msgspec.Struct):
             on_trial=max(sum(one.on_trial for one in rows) for rows in counts),
             has_run=any(one.has_run for one in answers.values()),
             has_changed=any(self._is_recent(one, 2 * NOTICE_SECONDS) for one in answers.values()),
+            is_latest=any(one.is_latest for one in answers.values()),
             problem=answers[troubled].problem if troubled else None,
             problem_on=troubled,
             problem_machine=answers[troubled].machine if troubled else "",
