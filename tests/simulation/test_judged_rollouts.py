@@ -99,6 +99,10 @@ def test_an_outage_just_after_a_rollout_is_not_blamed_on_the_version(monkeypatch
     assert not any(site.watch(1) and site.is_stopped for _ in range(200))
 
 
+def test_long_jobs_that_began_before_an_outage_do_not_speak_against_the_new_version():
+    assert good_rollouts.roll_out(236) == (["outage", "long jobs"], "done")
+
+
 def test_jobs_that_nobody_can_take_are_not_blamed_on_the_version(monkeypatch):
     site = JudgedSite(monkeypatch, 1, 4, "min_machines_running = 2\n", f"{NO_JOBS}\nstuck_jobs = 1")
     assert site.roll_out(NEW) < math.inf

@@ -67,6 +67,8 @@ class Comparison(msgspec.Struct):
     _opened_at: float = math.inf
     _first_failure_at: float = math.inf
     _old_before_failure: Attempts = Attempts()
+    _old_begun_meanwhile: int = 0
+    """The jobs that old workers began while new ones were failing theirs."""
 
     def add(self, new: Attempts, old: Attempts, now: float) -> None:
         """Take the attempts since the last call."""
@@ -74,6 +76,8 @@ class Comparison(msgspec.Struct):
             self.failed_at = now
             if self._first_failure_at == math.inf:
                 self._first_failure_at, self._old_before_failure = now, self.total.old
+        if now < self.failed_at + ROUND_SECONDS:
+            self._old_begun_meanwhile += old.begun
         if not self._open.new_tried and now >= self._opened_at + ROUND_SECONDS:
             self._open, self._opened_at = Round(), now  # those of the old workers were too early
         self.total = Round(self.total.new + new, self.total.old + old)
@@ -113,7 +117,10 @@ class Comparison(msgspec.Struct):
         if new.succeeded or new.failed < ALL_FAILED_JOBS or self.total.old.failed:
             return False
         has_had_time = now >= self._first_failure_at + ALL_FAILED_SECONDS
-        return has_had_time and (old_are_gone or old.succeeded >= OLD_SUCCESSES)
+        # A long job that began before an outage may succeed during it.
+        return has_had_time and (
+            old_are_gone or min(old.succeeded, self._old_begun_meanwhile) >= OLD_SUCCESSES
+        )
 
 
 def _surprise(rounds: Sequence[Round]) -> float:
