@@ -171,6 +171,8 @@ class StormNode(FaultyNode, kw_only=True):
             self.clock.after(
                 target.find_work_seconds, self._stop_if_idle, events.StopMachine(uuid, FOUND_NO_WORK)
             )
+        if target.worker_health_command:
+            self.clock.after(5, self.tell, WorkerChecked(uuid, is_healthy=True))
         broken = self.storm.suffer(Kind.BROKEN_VERSION, self.name, target.name)
         if broken and isinstance(broken.detail, Flaw):
             self._spoil(uuid, target, broken.detail)

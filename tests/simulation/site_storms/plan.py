@@ -201,6 +201,8 @@ def _deploy_flaws(rng, targets, seconds):
             targets[name] = replace(target, arrivals=((0, between(rng, 10, JOBS_MAX)), *target.arrivals))
             at = rng.uniform(0.2, 0.5) * seconds
             yield Fault(Kind.BROKEN_VERSION, at, seconds, target.hosts, name, rng.choice(list(Flaw)))
+            if rng.random() < 0.5:
+                target.options.update(worker_health_command="true", worker_health_seconds=between(rng, 5, 60))
 
 
 def _rivals(rng, hosts, seconds):

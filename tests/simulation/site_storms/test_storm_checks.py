@@ -140,9 +140,9 @@ def test_a_storm_passes_and_finds_a_bug_in_the_plan_for_workers(monkeypatch, fai
 
 
 def test_a_storm_passes_and_finds_that_a_version_which_hangs_has_replaced_workers(monkeypatch):
-    options = {name: value for name, value in WORKERS.items() if name != "work_command"}
-    options["queue"] = {"kind": "rq", "url": "redis://broker"}
+    options = WORKERS | {"queue": {"kind": "rq", "url": "redis://broker"}}
     storm = plan(replace(BROKEN, detail=Flaw.HANGS), jobs=100, life=10, seconds=400, **options)
+    del storm.targets["a"].options["work_command"]
     Storm(storm).rage()
     monkeypatch.setattr("vacnet.agent.long_running.concerns.explains_no_reports", lambda _: True)
     assert failure_of(storm).partition(":")[0] == "retired without a replacement"
