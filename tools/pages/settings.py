@@ -64,8 +64,8 @@ _OPTION_GROUPS = (
     _Group(
         "Queues and scaling",
         "These options decide [when workers start and exit](scaling.md).",
-        "queue work_command work_seconds jobs_per_processor idle_seconds spare_machines fizzle_seconds "
-        "backoff_seconds backoff_max_seconds",
+        "queue work_command work_variables work_seconds jobs_per_processor idle_seconds spare_machines "
+        "fizzle_seconds backoff_seconds backoff_max_seconds",
     ),
     _Group(
         "Shares and limits",

@@ -37,7 +37,9 @@ ONE_OF_TWO = (
 )
 """If a layer sets the first option, the second one is removed from lower layers."""
 
-NOT_FOR_PIPES = frozenset({*PROGRAM_OPTIONS, "queue", "idle_seconds", "min_machines_running"})
+NOT_FOR_PIPES = frozenset(
+    {*PROGRAM_OPTIONS, "queue", "work_variables", "idle_seconds", "min_machines_running"}
+)
 """Options in `[defaults]` that are meant for the site's own workers, and do not reach a pipe's targets."""
 
 _FROM_FACTORY = {key: option.field for key, option in OPTIONS.items() if option.from_factory}

@@ -266,6 +266,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """A program that prints the number of waiting jobs, such as `/usr/bin/redis-cli llen default`. It runs
     without a shell, and may print the number of running jobs as a second number. Without `work_command`,
     `queue` or `min_machines_running`, vacnet starts machines to find out whether there is work."""
+    work_variables: Annotated[tuple[str, ...], Setting(program.WORK_VARIABLES)] = ()
+    """The names of the target's variables that `work_command` gets, such as `["PGPASSWORD"]`. By default it
+    gets none of them, because it runs as root."""
     work_seconds: Annotated[int, Setting(integer(2, 3600))] = 5
     """The time between two polls of `queue` or `work_command`. One factory polls for the whole space."""
     jobs_per_processor: Annotated[float, Setting(number(0, 1000))] = 0.0

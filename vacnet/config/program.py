@@ -92,6 +92,7 @@ ENVIRONMENT = values.secret(
 ENVIRONMENT_FILE = replace(
     SITE_FILE, convert=lambda value: SITE_FILE(value.removeprefix("./") if isinstance(value, str) else value)
 )
+WORK_VARIABLES = values.list_of(values.pattern("the name of a variable", NAME), 64)
 DIRECTORY = values.pattern("an absolute path", r"[/$][^\x00-\x1f\x7f]*")
 
 _SIGNALS = values.choice(

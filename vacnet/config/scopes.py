@@ -128,6 +128,7 @@ SCOPES: Mapping[str, Scope] = {
     "allow_containers": Scope(_NOT_VM, need=Need(_is_confined, "on processes whose `sandbox` is `none`")),
     "heartbeat_seconds": Scope(need=Need(lambda target: target.heartbeat_file, "without `heartbeat_file`")),
     "proof": Scope(need=Need(lambda target: not target.is_long_running, "unless `idle_seconds` is 0")),
+    "work_variables": Scope(need=Need(lambda target: target.work_command, "without `work_command`")),
     "work_seconds": _WITH_COUNT,
     "jobs_per_processor": _WITH_COUNT,
     "user_data_options": _WITH_USER_DATA,
