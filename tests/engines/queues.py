@@ -28,6 +28,10 @@ def probe_postgresql() -> str:
     return "" if postgresql_programs() else "PostgreSQL is not installed: sudo apt-get install postgresql"
 
 
+def probe_pgbouncer() -> str:
+    return lacks({"/usr/sbin/pgbouncer": "pgbouncer"})
+
+
 def probe_rabbitmq() -> str:
     return lacks({str(RABBITMQ): "rabbitmq-server"})
 

@@ -137,6 +137,7 @@ ENGINES: Mapping[str, Engine] = {
             start=unpacked_openstack,
             on_demand=True,
         ),
+        Engine(name="pgbouncer", probe=queues.probe_pgbouncer, packages=("pgbouncer",), on_demand=True),
         Engine(name="podman", probe=probe_podman, packages=PODMAN_PACKAGES, on_demand=True),
         Engine(name="postgresql", probe=queues.probe_postgresql, packages=("postgresql",), on_demand=True),
         Engine(

@@ -121,6 +121,10 @@ def _make_client(queue: Queue, server: Server, ca_file: str, on_change: Callable
         from vacnet.brokers.rabbitmq import RabbitClient
 
         return RabbitClient(queue, server, ca_file)
+    if server.service is Service.POSTGRESQL:
+        from vacnet.brokers.postgresql import PostgresqlClient
+
+        return PostgresqlClient(queue, ca_file)
     from vacnet.brokers.web import WebClient
 
     return WebClient(queue, server, ca_file)

@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 import msgspec
 from msgspec.structs import asdict, replace
 
-from vacnet.config import values
+from vacnet.config import postgresql_address, values
 from vacnet.config.values import Check, RefusedError, RefusedPartError
 from vacnet.config.variables import expand
 
@@ -31,6 +31,7 @@ class QueueKind(enum.StrEnum):
     BULLMQ = "bullmq"
     LIST = "list"
     RABBITMQ = "rabbitmq"
+    POSTGRESQL = "postgresql"
     HTTP = "http"
 
 
@@ -39,6 +40,7 @@ class Service(enum.StrEnum):
 
     REDIS = "redis"
     AMQP = "amqp"
+    POSTGRESQL = "postgresql"
     HTTP = "http"
 
 
@@ -58,6 +60,7 @@ _RULES = {
     QueueKind.BULLMQ: _Rules(),
     QueueKind.LIST: _Rules(keys=("name",)),
     QueueKind.RABBITMQ: _Rules((Service.AMQP,), ("name", "management_url")),
+    QueueKind.POSTGRESQL: _Rules((Service.POSTGRESQL,), ("query",)),
     QueueKind.HTTP: _Rules((Service.HTTP,), ("waiting", "running", "token")),
 }
 USUAL_NAMES = tuple(sorted({rules.usual_name for rules in _RULES.values()} - {""}))
@@ -77,6 +80,8 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
     running: str = ""
     """Where the two counts are in the JSON, in JMESPath."""
     token: str = ""
+    query: str = ""
+    """SQL that returns the counts. It has no variables, because SQL has its own uses for `$`."""
 
     def as_table(self) -> dict[str, object]:
         """Return the keys that are set."""
@@ -84,11 +89,14 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def has_variables(self) -> bool:
-        return "$" in str(self.as_table())
+        return "$" in str(replace(self, query="").as_table())
 
     def expanded(self, variables: Mapping[str, str]) -> "Queue":
         """Fill in the variables; raises `VariableError`."""
-        texts = {key: expand(text, variables) for key, text in asdict(self).items() if type(text) is str}
+        written = asdict(self).items()
+        texts = {
+            key: expand(text, variables) for key, text in written if type(text) is str and key != "query"
+        }
         return replace(self, name=tuple(expand(name, variables) for name in self.name), **texts)
 
     def names(self) -> tuple[str, ...]:
@@ -104,6 +112,8 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
 
     def servers(self) -> tuple["Server", ...]:
         """Parse `url`, which may list alternatives with semicolons, as in Celery; raises `RefusedError`."""
+        if self.kind is QueueKind.POSTGRESQL:
+            return (_postgresql_server(self.url),)
         return _parse_servers("url", self.url, _RULES[self.kind].services)
 
     @property
@@ -139,7 +149,7 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
 
 def _without_credentials(url: str) -> str:
     start, at, rest = url.rpartition("@")
-    scheme = re.match(r"[a-z+]+://", start)
+    scheme = re.match(r"[a-z][a-z0-9+]*://", start)
     # After a `?`, the `@` may as well be in the middle of a query value.
     return f"{scheme[0] if scheme else ''}{_HIDDEN}@{_HIDDEN if '?' in start else rest}" if at else url
 
@@ -177,6 +187,24 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
 
 def _parse_servers(key: str, urls: str, services: tuple[Service, ...]) -> tuple[Server, ...]:
     return tuple(parse_server(key, url, services) for url in _ALTERNATIVE.split(urls.strip().rstrip(";")))
+
+
+def _postgresql_server(url: str) -> Server:
+    """Return the first host of the address. The client chooses among all of them."""
+    address = postgresql_address.parse(url)
+    host, port = address.hosts[0]
+    return Server(
+        url=url,
+        service=Service.POSTGRESQL,
+        has_tls=address.ssl_mode.needs_tls,
+        host=host,
+        port=port,
+        socket="",
+        user=address.user,
+        password=address.password,
+        database=address.database,
+        options={},
+    )
 
 
 def parse_server(key: str, url: str, services: tuple[Service, ...]) -> Server:
@@ -219,6 +247,7 @@ def parse_server(key: str, url: str, services: tuple[Service, ...]) -> Server:
 
 _KIND = values.choice(QueueKind)
 _TEXT = values.line()
+_QUERY = values.lines(16_384)
 
 
 def _convert(table: object) -> Queue | None:
@@ -236,10 +265,12 @@ def _convert(table: object) -> Queue | None:
     for key, value in table.items():
         if key not in known:
             raise RefusedPartError("name", key, f"a key of the kind {kind} ({', '.join(known)})")
-        if not all(map(_TEXT.accepts, value if key == "name" and isinstance(value, list) else [value])):
-            raise RefusedPartError("value", key, _TEXT.expected)
+        check = _QUERY if key == "query" else _TEXT
+        if not all(map(check.accepts, value if key == "name" and isinstance(value, list) else [value])):
+            raise RefusedPartError("value", key, check.expected)
     name = table.get("name", rules.usual_name or [])
     queue = Queue(**{"url": "", **table, "kind": kind, "name": (name,) if type(name) is str else tuple(name)})
+    queue = replace(queue, query=queue.query.replace("\r\n", "\n"))
     try:
         _check_what_is_written(queue)
     except RefusedError as error:
@@ -253,8 +284,12 @@ def _check_what_is_written(queue: Queue) -> None:
         queue.servers()
     if queue.management_url and "$" not in queue.management_url:
         _parse_servers("management_url", queue.management_url, (Service.HTTP,))
-    if queue.kind is not QueueKind.HTTP:
+    if "name" in _RULES[queue.kind].keys:
         queue.names()
+    if queue.kind is QueueKind.POSTGRESQL and not queue.query.strip():
+        raise RefusedError("it needs a query, such as SELECT count(*) FROM jobs")
+    if re.search(r"\$\{[A-Za-z_]", queue.query):  # between quotes, it would silently match no job
+        raise RefusedError("variables are not filled into query, so write the value in place of ${NAME}")
 
 
 QUEUE = values.secret(Check("a valid queue", _convert)).called(

@@ -18,4 +18,4 @@ def test_a_factory_without_a_queue_imports_no_client():
         until(lambda: factory.space().targets[0].waiting == 0, 30, "the jobs are counted")
         imported = {line.rpartition("|")[2].strip() for line in factory.log.read_text().splitlines()}
     assert "vacnet.brokers.counter" in imported
-    assert imported & {"redis", "aiormq", "jmespath"} == set()
+    assert imported & {"redis", "aiormq", "asyncpg", "jmespath"} == set()

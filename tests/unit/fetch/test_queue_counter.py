@@ -134,6 +134,18 @@ def floods(start):
     return serve
 
 
+def without_tls(serve):
+    """Return a server that first declines TLS, as PostgreSQL does."""
+
+    async def decline(reader, writer):
+        await reader.readexactly(8)
+        writer.write(b"N")
+        await reader.read(1)
+        await serve(reader, writer)
+
+    return decline
+
+
 @pytest.mark.medium
 @pytest.mark.parametrize(
     ("kind", "scheme", "serve", "code"),
@@ -142,6 +154,9 @@ def floods(start):
         ("rq", "redis", never_answers, "queue.timeout"),
         ("rq", "rediss", never_answers, "queue.timeout"),
         ("celery", "amqp", never_answers, "queue.timeout"),
+        ("postgresql", "postgresql", never_answers, "queue.timeout"),
+        ("postgresql", "postgresql", closes, "queue.not-understood"),
+        ("postgresql", "postgresql", without_tls(floods(b"R\x7f\xff\xff\xff")), "queue.too-large"),
         ("celery", "amqp", closes, "queue.not-understood"),
         ("rq", "redis", floods(b"$4000000000\r\n"), "queue.too-large"),
         ("celery", "amqp", floods(b"\x01\0\0\x7f\xff\xff\xff"), "queue.too-large"),
@@ -151,9 +166,10 @@ async def test_a_server_that_hangs_closes_or_floods_is_left(count, monkeypatch, 
     if serve is never_answers:
         monkeypatch.setattr("vacnet.brokers.poller.TIMEOUT_SECONDS", 0.2)
     served = []
+    user, keys = ("shop@", {"query": "SELECT 0"}) if kind == "postgresql" else ("", {})
     async with await asyncio.start_server(
         lambda *streams: served.append(asyncio.create_task(serve(*streams))), "127.0.0.1", 0
     ) as server:
         with codes.raises(UnavailableError, code):
-            await count(f"{scheme}://127.0.0.1:{server.sockets[0].getsockname()[1]}", kind)
+            await count(f"{scheme}://{user}127.0.0.1:{server.sockets[0].getsockname()[1]}", kind, **keys)
         await asyncio.wait_for(asyncio.gather(*served), 10)

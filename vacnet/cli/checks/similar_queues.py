@@ -64,7 +64,7 @@ async def find_uncounted(
     """Search each broker once. `others` have a `work_command`, or a queue that has not answered."""
     groups = defaultdict(list)
     for one in counted:
-        if one.server.service is not Service.HTTP and not (one.count.waiting or one.count.running):
+        if one.queue.name and not (one.count.waiting or one.count.running):
             groups[replace(one.queue, name=())].append(one)
     texts = (
         text

@@ -1,0 +1,97 @@
+"""The kind `postgresql` in the settings. Real servers are in tests/integration/queues."""
+
+import pytest
+
+from tests import wording
+from vacnet.config.postgresql_address import SslMode, parse
+from vacnet.config.queue import QUEUE
+from vacnet.config.values import RefusedError
+
+SOCKETS = "/var/run/postgresql"
+
+
+def queue(url="postgresql://shop@db/shop", **keys):
+    return QUEUE({"kind": "postgresql", "url": url, "query": "SELECT 0", **keys})
+
+
+@pytest.mark.parametrize(
+    ("url", "hosts"),
+    [
+        ("postgres://u@db", [("db", 5432)]),
+        ("postgresql+psycopg2://u@db:6432/shop?pgbouncer=true", [("db", 6432)]),
+        ("postgis://u@[fd00::5]:1/shop", [("fd00::5", 1)]),
+        ("postgresql://u@a:1,b/shop?target_session_attrs=read-write", [("a", 1), ("b", 5432)]),
+        ("postgresql://u@/shop?host=a,fd00::5&port=1,2", [("a", 1), ("fd00::5", 2)]),
+        ("postgresql+psycopg://u@/shop?host=a:1&host=b:2", [("a", 1), ("b", 2)]),
+        ("postgresql://u@/shop", [(SOCKETS, 5432)]),
+        ("postgresql://u@%2Frun%2Fpg:1/shop", [("/run/pg", 1)]),
+        ("postgresql://u@localhost:1/shop?host=/cloudsql/a:b:c", [("/cloudsql/a:b:c", 1)]),
+    ],
+)
+def test_the_hosts_are_found_as_the_libraries_of_workers_write_them(url, hosts):
+    assert list(parse(url).hosts) == hosts
+
+
+@pytest.mark.parametrize(
+    ("url", "login"),
+    [
+        ("postgresql://u@db", ("u", "", "u")),
+        ("postgresql://u%40x:a%3Fb%25@db/my%20shop", ("u@x", "a?b%", "my shop")),
+        ("postgresql://u:a/b@c#d?e+[:@db/shop?sslmode=disable", ("u", "a/b@c#d?e+[:", "shop")),
+        ("postgresql://db:5432?user=u@x&password=a+b=&dbname=shop", ("u@x", "a+b=", "shop")),
+    ],
+)
+def test_the_login_is_found_even_if_the_password_is_not_encoded(url, login):
+    address = parse(url)
+    assert (address.user, address.password, address.database) == login
+
+
+@pytest.mark.parametrize(
+    ("options", "mode"),
+    [
+        ("", SslMode.PREFER),
+        ("ssl=true", SslMode.REQUIRE),
+        ("sslmode=no-verify", SslMode.REQUIRE),
+        ("sslmode=require&sslrootcert=/ca.pem", SslMode.VERIFY_CA),
+        ("sslrootcert=system", SslMode.VERIFY_FULL),
+        ("sslmode=require&channel_binding=require", SslMode.VERIFY_FULL),
+    ],
+)
+def test_the_connection_is_as_well_protected_as_the_address_asks(options, mode):
+    assert parse(f"postgresql://u@db/shop?{options}").ssl_mode is mode
+
+
+MISTAKES = {
+    "other-scheme": {"url": "mysql://u:s3cret@db/shop"},
+    "keywords": {"url": "host=db password=s3cret"},
+    "no-user": {"url": "postgresql://db/shop?password=s3cret"},
+    "no-host": {"url": "postgresql://u:s3cret"},
+    "question-mark": {"url": "postgresql://u:s3cret?a=b@db/shop"},
+    "large-port": {"url": "postgresql://u:s3cret@db:65536"},
+    "too-few-ports": {"url": "postgresql://u:s3cret@a,b,c?port=1,2"},
+    "too-many-hosts": {"url": "postgresql://u:s3cret@a,b,c,d,e,f"},
+    "sslmode": {"url": "postgresql://u@db?sslmode=s3cret"},
+    "passfile": {"url": "postgresql://u@db?passfile=/root/.pgpass"},
+    "no-query": {"query": " \n"},
+    "variable-in-query": {"query": "SELECT count(*) FROM jobs WHERE queue = '${QUEUE}'"},
+}
+
+
+@pytest.mark.parametrize("case", MISTAKES)
+def test_a_mistake_is_refused_without_showing_the_password(case):
+    with pytest.raises(RefusedError) as caught:
+        queue(**MISTAKES[case])
+    assert "s3cret" not in caught.value.why
+    wording.check(caught.value.why)
+
+
+def test_a_query_keeps_its_lines_and_dollar_signs():
+    query = "SELECT count(*)\n\tFROM jobs WHERE name = $$a$$ OR name = $b$c$b$ OR args @? '$.b'"
+    assert not queue(query=query).has_variables
+    assert queue("${URL}", query=query).expanded({"URL": "postgres://u@db", "b": "x"}).query == query
+
+
+def test_the_password_is_hidden_and_known_as_a_secret():
+    written = queue("postgresql+psycopg2://u:s3cret@db/shop?sslpassword=other")
+    assert written.without_secrets().url == "postgresql+psycopg2://***@db/shop?sslpassword=***"
+    assert written.secrets() == {"s3cret", "other"}
