@@ -25,6 +25,10 @@ def is_file(path: Path) -> bool:
     return stat.S_ISREG(_mode(path) or 0)
 
 
+def is_socket(path: Path) -> bool:
+    return stat.S_ISSOCK(_mode(path) or 0)
+
+
 def _mode(path: Path) -> int | None:
     try:
         return path.stat().st_mode

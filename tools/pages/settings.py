@@ -33,7 +33,7 @@ _MAIN_SETTINGS = {
     "targets.NAME.queue": "The queue whose waiting jobs vacnet counts to decide how many workers to start.",
     "targets.NAME.target_share": "The target's weight when targets compete. Without it, no workers start.",
     "targets.NAME.process_user": "The user that a program on the host runs as. It cannot be root.",
-    "targets.NAME.mounts": "Directories of the host that the worker can use.",
+    "targets.NAME.mounts": "Directories, files and volumes that the worker can use.",
     "targets.NAME.min_processors": "The number of processors for each worker.",
     "targets.NAME.memory_per_processor": "The memory that a worker gets for each of its processors.",
     "targets.NAME.stop_signal": "The signal that makes the worker finish its job and exit.",
@@ -58,8 +58,8 @@ _OPTION_GROUPS = (
     _Group(
         "What a worker runs",
         "See [Run your worker](own-worker.md) and [Run your image](own-image.md) for examples.",
-        "command root_image environment environment_file working_directory stop_signal mounts tmp_binds "
-        "machine_model files_directory",
+        "command root_image entrypoint environment environment_file working_directory stop_signal init "
+        "mounts tmp_binds machine_model files_directory",
     ),
     _Group(
         "Queues and scaling",
@@ -81,7 +81,8 @@ _OPTION_GROUPS = (
     _Group(
         "Users, privileges and network",
         "These options decide what a worker is allowed to do on its host.",
-        "process_user sandbox network private_docker registry_mirror allow_new_privileges allow_containers",
+        "process_user container_user sandbox network private_docker registry_mirror allow_new_privileges "
+        "allow_containers",
     ),
     _Group(
         "Time limits",
@@ -172,6 +173,7 @@ _COMPUTED_DEFAULTS = {
     "min_wallclock_seconds": f"same as `max_wallclock_seconds`; `{MIN_WALLCLOCK_SECONDS}` for long-running "
     "workers",
     "fizzle_seconds": f"`{Target(name='').fizzle_seconds}`; `{FIZZLE_SECONDS}` for long-running workers",
+    "entrypoint": "the image's",
     "files_directory": "",
     "memory": "",
     "overflow_after_seconds": "",

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from vacnet.config.model import KIND_OF_MODEL, Metadata, Model, Network, Proof, Target
+from vacnet.config.model import KIND_OF_MODEL, Metadata, Model, Proof, Target
+from vacnet.config.mounts import parse_mount
+from vacnet.config.network import Network
 from vacnet.config.reader import show_value
 from vacnet.config.text import is_loopback, parse_address
 from vacnet.problems import Problem
@@ -15,7 +17,14 @@ MIN_AND_MAX = (
     ("backoff_seconds", "backoff_max_seconds"),
 )
 
-PROGRAM_OPTIONS = ("command", "environment", "environment_file", "working_directory", "stop_signal")
+PROGRAM_OPTIONS = (
+    "command",
+    "entrypoint",
+    "environment",
+    "environment_file",
+    "working_directory",
+    "stop_signal",
+)
 
 _Found = tuple[tuple[str, ...], Problem]
 """The options involved, and the problem, which is reported at the first of them."""
@@ -40,6 +49,7 @@ def find_contradictions(target: Target, *, may_run_processes: bool, from_pipe: b
     yield from _check_virtual_machine(target)
     yield from _check_network(target)
     yield from _check_private(target)
+    yield from _check_engine_objects(target)
     yield from _check_tokens(target)
     if target.machine_model is Model.PROCESS and not (may_run_processes or target.process_user):
         text = (
@@ -93,14 +103,19 @@ def _check_program(target: Target, *, from_pipe: bool) -> Iterator[_Found]:
     has_entry = target.container_command != "/user_data"
     # A pipe that names no program has forgotten it: Vac never ran an image's own.
     needs_program = model is Model.PROCESS or (from_pipe and not has_entry)
-    if needs_program and not (target.user_data or target.command):
+    if needs_program and not (target.user_data or target.command_line):
         text = f"user_data is not set, so {model} machines have nothing to run"
         other = "container_command to a program in the image" if model in _CONTAINERS else "command"
         problem = Problem("target.no-user-data", text, f"set user_data, or set {other}")
         yield ("user_data", "machine_model", "container_command", "command"), problem
-    if target.command and has_entry:
-        text = "command and container_command cannot both be set"
-        yield ("command", "container_command"), Problem("target.two-commands", text, "remove one of them")
+    if target.command_line and has_entry:
+        option = "command" if target.command else "entrypoint"
+        text = f"{option} and container_command cannot both be set"
+        yield (option, "container_command"), Problem("target.two-commands", text, "remove one of them")
+    if target.entrypoint == () and not target.command:
+        text = "entrypoint is empty and command is not set, so machines have nothing to run"
+        remedy = "set command, or remove entrypoint"
+        yield ("entrypoint", "command"), Problem("target.empty-entrypoint", text, remedy)
     if from_pipe and target.environment_file:
         text = "environment_file is set, but its values are never passed to machines of a pipe"
         remedy = "remove it, and use environment for values that the pipe's publisher is allowed to see"
@@ -210,7 +225,7 @@ def _check_virtual_machine(target: Target) -> Iterator[_Found]:
     if KIND_OF_MODEL[model] != "VM":
         return
     for mount in target.mounts:
-        name = mount.removesuffix(":ro").rpartition(":")[2]
+        name = parse_mount(mount).inside
         if len(name) > _MOUNT_NAME_MAX:
             text = f"the mount path {name} in the virtual machine is longer than {_MOUNT_NAME_MAX} characters"
             remedy = "write SOURCE:PATH with a shorter PATH"
@@ -222,7 +237,7 @@ def _check_virtual_machine(target: Target) -> Iterator[_Found]:
 
 
 def _check_network(target: Target) -> Iterator[_Found]:
-    if target.network is not Network.NONE:
+    if target.network != Network.NONE:
         return
     if target.machine_model not in _CLOUD_IMAGES:
         text = "network is none, but only vm and vm-raw machines can run without a network"
@@ -246,7 +261,7 @@ def _check_network(target: Target) -> Iterator[_Found]:
 
 def _check_private(target: Target) -> Iterator[_Found]:
     model = target.machine_model
-    if target.network is Network.PRIVATE and model is not Model.PROCESS:
+    if target.network == Network.PRIVATE and model is not Model.PROCESS:
         text = f"network is private, which is only for processes, but machine_model is {model}"
         has = "share the host's network" if model is Model.APPTAINER else "have their own ports anyway"
         remedy = f"set machine_model to process, or set network to nat: {model} machines {has}"
@@ -265,11 +280,25 @@ def _check_private(target: Target) -> Iterator[_Found]:
         yield ("registry_mirror", "private_docker"), Problem("target.mirror-on-loopback", text, remedy)
 
 
+def _check_engine_objects(target: Target) -> Iterator[_Found]:
+    if (model := target.machine_model) is Model.DOCKER:
+        return
+    if target.docker_network:
+        text = f"network names a Docker network, but machine_model is {model}"
+        remedy = "set machine_model to docker, or set network to nat"
+        yield ("network", "machine_model"), Problem("target.docker-network-model", text, remedy)
+    for mount in map(parse_mount, target.mounts):
+        if mount.is_volume:
+            text = f"{mount.source} in mounts names a Docker volume, but machine_model is {model}"
+            remedy = "mount a directory by its absolute path, or set machine_model to docker"
+            yield ("mounts", "machine_model"), Problem("target.volume-model", text, remedy)
+
+
 def _check_tokens(target: Target) -> Iterator[_Found]:
     if target.token_file and target.token_command:
         text = "token_command and token_file cannot both be set"
         yield ("token_command", "token_file"), Problem("target.two-tokens", text, "remove one of them")
-    if target.has_token and target.network is Network.NONE:
+    if target.has_token and target.network == Network.NONE:
         option = "token_file" if target.token_file else "token_command"
         text = (
             f"{option} is set, but network is none, and a virtual machine needs the network to get its tokens"

@@ -30,6 +30,8 @@ BACKOFF_MAX_FACTOR = 8
 ONE_OF_TWO = (
     ("command", "container_command"),
     ("container_command", "command"),
+    ("entrypoint", "container_command"),
+    ("container_command", "entrypoint"),
     ("token_file", "token_command"),
     ("token_command", "token_file"),
     ("queue", "work_command"),

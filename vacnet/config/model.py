@@ -14,9 +14,21 @@ import msgspec
 from vacnet.config import patterns, program, values
 from vacnet.config.digest import changed_fields, content_digest
 from vacnet.config.file_problems import Place
+from vacnet.config.mounts import MOUNT
+from vacnet.config.network import DOCKER_NETWORK, NETWORK, Network
 from vacnet.config.patterns import OPTIONAL_PATH
 from vacnet.config.queue import QUEUE, Queue
-from vacnet.config.sections import DISK_GB, EMPTY, GIB, GPUS, MEMORY, PROCESSORS, SANDBOX, ProcessSettings
+from vacnet.config.sections import (
+    DISK_GB,
+    EMPTY,
+    GIB,
+    GPUS,
+    MEMORY,
+    PIPE_MEMORY,
+    PROCESSORS,
+    SANDBOX,
+    ProcessSettings,
+)
 from vacnet.config.values import (
     Setting,
     at_least,
@@ -76,14 +88,6 @@ class Metadata(enum.StrEnum):
 
     HTTP = "http"
     SEED = "seed"
-
-
-class Network(enum.StrEnum):
-    """`network`: what a machine is connected to."""
-
-    NAT = "nat"
-    NONE = "none"
-    PRIVATE = "private"
 
 
 DAY_SECONDS = 86400
@@ -148,16 +152,21 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     command: Annotated[tuple[str, ...], Setting(program.COMMAND)] = ()
     """The program and arguments that a process or container runs, without a shell. It replaces the image's
     `CMD`, which runs if you set neither `command` nor `user_data`."""
+    entrypoint: Annotated[tuple[str, ...] | None, Setting(program.COMMAND)] = None
+    """A program and arguments that go in front of `command`. It replaces both the image's `ENTRYPOINT` and
+    its `CMD`. With `""` or `[]`, `command` runs without an entrypoint."""
     environment: Annotated[Mapping[str, str], Setting(program.ENVIRONMENT)] = EMPTY
     """Environment variables of a process or container. They override those in `environment_file`."""
-    environment_file: Annotated[str, Setting(or_empty(program.ENVIRONMENT_FILE))] = ""
+    environment_file: Annotated[str | tuple[str, ...], Setting(program.ENVIRONMENT_FILES)] = ""
     """A `.env` file with environment variables, which is read again for each new machine. vacnet looks for it
-    in `files_directory`, and then beside the settings files."""
+    in `files_directory`, and then beside the settings files. In a list, later files override earlier ones."""
     working_directory: Annotated[str, Setting(or_empty(program.DIRECTORY))] = ""
     """The directory in which the program starts. The default is the image's `WORKDIR`, or a directory that
     belongs to the machine."""
     stop_signal: Annotated[str, Setting(or_empty(program.SIGNAL))] = ""
     """The signal that asks a worker to exit. The default is the image's `STOPSIGNAL`, or `SIGTERM`."""
+    init: Annotated[bool, Setting(boolean())] = False
+    """Runs the engine's init process in the container, which cleans up after orphaned processes."""
     worker_health_command: Annotated[tuple[str, ...], Setting(program.CHECK)] = ()
     """A [health check](health-checks.md) that runs inside each long-running worker. A worker that fails it
     three times in a row is replaced. A line is run by `/bin/sh`, and a list without a shell."""
@@ -170,19 +179,20 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The CernVM-FS repositories that a container needs. It does not start while they are unavailable."""
     tmp_binds: Annotated[tuple[str, ...], Setting(list_of(patterns.TMP_BIND, 16), pipe=True, vital=True)] = ()
     """Paths inside a container at which vacnet mounts an empty, writable directory."""
-    mounts: Annotated[tuple[str, ...], Setting(list_of(patterns.MOUNT, 16))] = ()
-    """Directories of the host that machines can use. Write each as `SOURCE`, as `SOURCE:INSIDE` to mount it
-    at another path, or as `SOURCE:INSIDE:ro` to mount it read-only."""
+    mounts: Annotated[tuple[str, ...], Setting(list_of(MOUNT, 64))] = ()
+    """Directories, files and sockets of the host that machines can use, or named volumes of Docker. Write
+    each as `SOURCE`, as `SOURCE:INSIDE` to mount it at another path, or as `SOURCE:INSIDE:ro` to mount it
+    read-only. `:z` or `:ro,z` lets containers use it under SELinux."""
     root_device: Annotated[str, Setting(patterns.DEVICE, pipe=True)] = "vda"
     """The device name of a virtual machine's root disk."""
     scratch_device: Annotated[str, Setting(patterns.DEVICE, pipe=True)] = "vdb"
     """The device name of a virtual machine's scratch disk."""
     metadata: Annotated[Metadata, Setting(choice(Metadata), pipe=True)] = Metadata.HTTP
     """How a virtual machine gets its metadata: `http` (over the network) or `seed` (on a CD-ROM)."""
-    network: Annotated[Network, Setting(choice(Network))] = Network.NAT
+    network: Annotated[str, Setting(NETWORK)] = Network.NAT
     """With `nat`, a virtual machine reaches the network through its host, and a process shares the host's
     network. With `none`, a virtual machine has no network card. With `private`, a process has [its own ports
-    and loopback interface](private-docker.md)."""
+    and loopback interface](private-docker.md). With `docker:NAME`, a container joins that Docker network."""
     private_docker: Annotated[bool, Setting(boolean())] = False
     """Gives each process machine [a rootless Docker engine](private-docker.md) and a private network."""
     registry_mirror: Annotated[str, Setting(or_empty(patterns.REGISTRY))] = ""
@@ -193,7 +203,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The maximum number of processors for each machine. A machine gets all free processors up to this
     limit."""
     memory_bytes_per_processor: Annotated[
-        int, Setting(MEMORY, key="memory_per_processor", pipe=True, from_factory=True)
+        int, Setting(MEMORY, key="memory_per_processor", pipe=PIPE_MEMORY, from_factory=True)
     ] = 2 * GIB
     """The memory that a machine gets for each of its processors. A machine that uses more is killed."""
     disk_gb_per_processor: Annotated[int, Setting(DISK_GB, pipe=True, from_factory=True)] = 0
@@ -209,6 +219,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     process_user: Annotated[str, Setting(or_empty(patterns.USER_NAME))] = ""
     """The user that processes and Apptainer containers run as, which cannot be root. The default is the
     `process_user` in `[runtimes.process]`."""
+    container_user: Annotated[str, Setting(or_empty(program.USER))] = ""
+    """The user that a Docker container runs as. The default is the image's `USER`, or else root."""
     sandbox: Annotated[str, Setting(or_empty(SANDBOX))] = ""
     """The sandbox for this target's processes. The default is the `sandbox` in `[runtimes.process]`, where
     the values are explained."""
@@ -397,7 +409,22 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         """Whether its machines run `command` or their image's own, and so know nothing of vacnet."""
         is_container = self.machine_model in {Model.DOCKER, Model.APPTAINER}
         has_no_program = not self.user_data and self.container_command == "/user_data"
-        return bool(self.command) or (is_container and has_no_program)
+        return bool(self.command_line) or (is_container and has_no_program)
+
+    @property
+    def command_line(self) -> tuple[str, ...]:
+        """Its `entrypoint` and `command` together."""
+        return (*(self.entrypoint or ()), *self.command)
+
+    @property
+    def environment_files(self) -> tuple[str, ...]:
+        files = self.environment_file
+        return tuple(filter(None, [files])) if isinstance(files, str) else files
+
+    @property
+    def docker_network(self) -> str:
+        """The name of the engine's network that its containers join; empty for the default one."""
+        return self.network.removeprefix(DOCKER_NETWORK) if self.network.startswith(DOCKER_NETWORK) else ""
 
     @property
     def gets_one_signal(self) -> bool:
@@ -407,12 +434,12 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def has_private_network(self) -> bool:
         """Whether its processes get a network of their own, without which they cannot have an engine."""
-        return self.network is Network.PRIVATE or self.private_docker
+        return self.network == Network.PRIVATE or self.private_docker
 
     @property
     def seeded(self) -> bool:
         """Whether its virtual machines get a seed disk, which they always do without a network."""
-        return self.metadata is Metadata.SEED or self.network is Network.NONE
+        return self.metadata is Metadata.SEED or self.network == Network.NONE
 
     @property
     def needs_proxy(self) -> bool:

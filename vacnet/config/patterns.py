@@ -121,11 +121,7 @@ SITE_USER_DATA = pattern(
     longest=URL_MAX,
 ).called("a URL or a path")
 SITE_FILE = pattern(_SITE_PATH, _HOST_PATH, _RELATIVE).called("a path")
-_MOUNTED = rf"(?:/{_NO_DOTS}[^/:\x00-\x1f\x7f]+)+"
-MOUNT = pattern(
-    "a mount such as /srv/queue, /srv/queue:/queue or /srv/data:/data:ro",
-    rf"{_MOUNTED}(?::{_MOUNTED}(?::ro)?)?",
-).called('like `"/srv/data:/data:ro"`')
+MOUNTED_PATH = rf"(?:/{_NO_DOTS}[^/:\x00-\x1f\x7f]+)+"
 COMMAND = pattern(
     "a valid command without arguments (letters, digits and _./+@%=:,-)", r"[A-Za-z0-9_./+@%=:,-]{1,255}"
 ).called("a program without arguments")

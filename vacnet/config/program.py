@@ -1,4 +1,4 @@
-"""Checks for the options that run a program as it is: its command, variables, directory and signal."""
+"""Checks for the options that run a program as it is: its command, variables, directory, user and signal."""
 
 from __future__ import annotations
 
@@ -89,11 +89,25 @@ def _environment(value: object) -> object:
 ENVIRONMENT = values.secret(
     Check('a table such as { NAME = "value" }, or a list such as ["NAME=value"]', _environment)
 ).called('a table such as `{ NAME = "value" }`')
-ENVIRONMENT_FILE = replace(
-    SITE_FILE, convert=lambda value: SITE_FILE(value.removeprefix("./") if isinstance(value, str) else value)
-)
+FILES_MAX = 16
+
+
+def _environment_files(value: object) -> object:
+    """One file stays a string, so that a target has the same digest in all releases."""
+    given = value if isinstance(value, list) else [] if value == "" else [value]
+    if len(given) > FILES_MAX:
+        raise RefusedError(f", or a list of at most {FILES_MAX} such paths")
+    names = tuple(SITE_FILE(one.removeprefix("./") if isinstance(one, str) else one) for one in given)
+    return names if len(names) > 1 else next(iter(names), "")
+
+
+ENVIRONMENT_FILES = Check(SITE_FILE.expected, _environment_files).called("a path, or a list of paths")
 WORK_VARIABLES = values.list_of(values.pattern("the name of a variable", NAME), 64)
 DIRECTORY = values.pattern("an absolute path", r"[/$][^\x00-\x1f\x7f]*")
+_ID = r"[A-Za-z0-9_][A-Za-z0-9_.@-]{0,254}"
+USER = values.as_word(
+    values.pattern("USER or USER:GROUP, each a name or a number", rf"{_ID}(?::{_ID})?")
+).called("`USER` or `USER:GROUP`")
 
 _SIGNALS = values.choice(
     f"SIG{name}" for name in ("TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "WINCH", "PWR")
@@ -109,7 +123,7 @@ def without_secrets(options: Mapping[str, object]) -> dict[str, object]:
     public = dict(options)
     if isinstance(environment := options.get("environment"), Mapping):
         public["environment"] = dict.fromkeys(environment, "")
-    for option in ("command", "worker_health_command"):
+    for option in ("entrypoint", "command", "worker_health_command"):
         if isinstance(command := options.get(option), tuple):
             public[option] = tuple(map(without_password, command))
     if isinstance(queue := options.get("queue"), Queue):

@@ -108,6 +108,9 @@ NAMES_IN_COMPOSE = {
     "env_file": "environment_file",
     "image": "root_image",
     "stop_grace_period": "grace_seconds",
+    "mem_limit": "memory_per_processor",
+    "networks": "network",
+    "user": "container_user",
     "volumes": "mounts",
     "working_dir": "working_directory",
 }

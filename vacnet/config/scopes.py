@@ -84,10 +84,12 @@ SCOPES: Mapping[str, Scope] = {
     ),
     "container_command": Scope(_NOT_VM, instead={Engine.VM: "start the program in user_data"}),
     "command": _PROGRAM,
+    "entrypoint": _PROGRAM,
     "environment": _PROGRAM,
     "environment_file": _PROGRAM,
     "working_directory": _PROGRAM,
     "stop_signal": _PROGRAM,
+    "init": Scope((Engine.DOCKER,)),
     "idle_seconds": _PROGRAM,
     "worker_health_command": Scope(_NOT_VM, not_in_cloud=_CONTAINERS),
     "worker_health_seconds": Scope(
@@ -113,7 +115,14 @@ SCOPES: Mapping[str, Scope] = {
         (Engine.PROCESS, Engine.APPTAINER),
         not_in_cloud=(Engine.APPTAINER,),
         instead={
-            Engine.DOCKER: "set USER in the image, because the container otherwise runs as root",
+            Engine.DOCKER: "set container_user instead, because the container otherwise runs as root",
+            Engine.VM: "choose the user in user_data",
+        },
+    ),
+    "container_user": Scope(
+        (Engine.DOCKER,),
+        instead={
+            **dict.fromkeys((Engine.PROCESS, Engine.APPTAINER), "set process_user instead"),
             Engine.VM: "choose the user in user_data",
         },
     ),

@@ -38,6 +38,7 @@ PROCESSORS = integer(1, 4096)
 GPUS_MAX = 64
 GPUS = integer(0, GPUS_MAX)
 MEMORY = size(MIB, 4 * TIB)
+PIPE_MEMORY = size(MIB, 4 * TIB, in_pipe=True)
 DISK_GB = integer(0, 100_000)
 _NAME = line(253).called("a name")
 

@@ -57,6 +57,8 @@ def _rows(settings: Settings, targets: Iterable[Target]) -> Iterator[EffectiveVa
             yield from _key_rows(f"pipes.{pipe.prefix}", key, setting, value, pipe.places)
     for target in targets:
         for key, option in OPTIONS.items():
+            if key == "entrypoint" and target.entrypoint is None:  # `[]` would remove the image's
+                continue
             is_derived = key not in target.places and option.follows in target.places
             places = {key: f"follows from {option.follows}"} if is_derived else target.places
             yield from _key_rows(f"targets.{target.name}", key, option, getattr(target, option.field), places)
@@ -84,7 +86,7 @@ def _without_secrets(setting: Setting, value: object) -> object:
         return value.without_secrets().as_table()
     if setting.key == "environment" and isinstance(value, Mapping):
         return dict.fromkeys(value, HIDDEN)
-    if setting.key == "command" and isinstance(value, tuple):
+    if setting.key in {"entrypoint", "command"} and isinstance(value, tuple):
         return (value[0], HIDDEN) if value[1:] else value
     if not isinstance(value, str) or not value:
         return value

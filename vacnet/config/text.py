@@ -85,6 +85,8 @@ MiB or bytes in Vac and similar software."""
 
 SIZE_FORM = r"([0-9]{1,15}(?:\.[0-9]{1,6})?) ?([kKMGT]?i?B)"
 _SIZE = re.compile(SIZE_FORM)
+_COMPOSE_SIZE = re.compile(r"([0-9.]+) ?(?:([KMGT])b?|([kmgt])b?|(K)B|b)")
+"""Compose's units are all binary. It also reads `MB` so, which has always been decimal here."""
 
 
 def parse_size(text: str) -> int | None:
@@ -95,6 +97,14 @@ def parse_size(text: str) -> int | None:
     whole, _, part = match[1].partition(".")
     divisor: int = 10 ** len(part)
     return int(whole + part) * UNITS[match[2]] // divisor
+
+
+def from_compose_size(text: str) -> str:
+    """Rewrite a size such as ``"2048M"`` or ``"2gb"`` for `parse_size`; other text is returned unchanged."""
+    if (match := _COMPOSE_SIZE.fullmatch(text)) is None:
+        return text
+    letter = (match[2] or match[3] or match[4] or "").upper()
+    return f"{match[1]} {letter}iB" if letter else f"{match[1]} B"
 
 
 def format_size(count: int) -> str:

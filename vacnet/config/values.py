@@ -22,7 +22,14 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.config.text import SIZE_FORM, WHITESPACE, format_size, parse_size, strip_whitespace
+from vacnet.config.text import (
+    SIZE_FORM,
+    WHITESPACE,
+    format_size,
+    from_compose_size,
+    parse_size,
+    strip_whitespace,
+)
 
 Form = Mapping[str, object]
 """JSON Schema for the values that a pipe can have. Keywords only apply to values of their own type."""
@@ -251,11 +258,14 @@ def boolean() -> Check:
     )
 
 
-def size(low: int, high: int) -> Check:
-    """Check for a size such as ``"2 GiB"``, and convert it to bytes."""
+def size(low: int, high: int, *, in_pipe: bool = False) -> Check:
+    """Check for a size such as ``"2 GiB"``, and convert it to bytes.
+
+    A pipe cannot use Compose's units, because older factories that read the same pipe would ignore them.
+    """
 
     def convert(value: object) -> int:
-        count = parse_size(value) if isinstance(value, str) else None
+        count = parse_size(value if in_pipe else from_compose_size(value)) if isinstance(value, str) else None
         if count is None or not low <= count <= high:
             raise RefusedError
         return count

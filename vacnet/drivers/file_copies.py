@@ -20,8 +20,9 @@ import structlog
 from msgspec.structs import replace
 
 from vacnet.config.model import PROXY_OPTION, Model, Target
+from vacnet.config.mounts import parse_mount
 from vacnet.drivers.base import HangSafeReader
-from vacnet.drivers.host import host_directories
+from vacnet.drivers.host import host_mounts
 from vacnet.machines.directory import remove
 from vacnet.machines.spec import Spec
 from vacnet.paths import exists
@@ -46,7 +47,7 @@ def named_paths(target: Target) -> Iterator[str]:
     """Yield the paths on this host that a target's command and mounts name."""
     words = [mount.partition(":")[0] for mount in target.mounts]
     if target.machine_model is Model.PROCESS:
-        words += [target.working_directory, target.container_command, *target.command]
+        words += [target.working_directory, target.container_command, *target.command_line]
     return (os.path.normpath(word) for word in words if word.startswith("/"))
 
 
@@ -55,7 +56,7 @@ def copy_files(spec: Spec, site_files: str, more: Iterable[Path] = ()) -> Copies
     target, folder = spec.target, spec.directory / COPIES
     if not (site_files and target.is_replaced):
         return {}
-    mounts = host_directories(target)
+    mounts = host_mounts(target)
     written = [_real(one.source) for one in mounts if not one.read_only]
     watched = (one.source for one in mounts if one.read_only and one.source.is_relative_to(site_files))
     renewed = list(_credentials(target))
@@ -80,8 +81,10 @@ def with_copies(spec: Spec, copies: Copies) -> Spec:
     if not copies:
         return spec
     mounts = tuple(
-        f"{copy}:{one.inside}:ro" if one.read_only and (copy := copies.get(_real(one.source))) else written
-        for written, one in zip(spec.target.mounts, host_directories(spec.target), strict=True)
+        str(replace(one, source=str(copies.get(_real(one.source), one.source))))
+        if one.read_only and not one.is_volume
+        else str(one)
+        for one in map(parse_mount, spec.target.mounts)
     )
     return replace(spec, target=replace(spec.target, mounts=mounts))
 

@@ -24,18 +24,20 @@ import os
 import pwd
 import re
 from collections.abc import Container, Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.config.model import Target
+from vacnet.config.model import KIND_OF_MODEL, Target
+from vacnet.config.mounts import parse_mount
 from vacnet.drivers.base import FILE_SECONDS, HangSafeReader
 from vacnet.drivers.libvirt.client import Connection
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import UnavailableError
-from vacnet.paths import exists, is_dir
+from vacnet.paths import exists, is_dir, is_file, is_socket
 from vacnet.problems import Problem
 
 # --- mounts ----------------------------------------------------------------------------------------------
@@ -86,35 +88,46 @@ def _unescape(name: str) -> str:
     return _OCTAL.sub(lambda match: chr(int(match[1], 8)), name)
 
 
-# --- host directories that machines can see ---------------------------------------------------------------
+# --- what machines can see of the host ------------------------------------------------------------------
 
 
-class HostDirectory(msgspec.Struct, frozen=True):
-    """A host directory from a target's `mounts`."""
+class HostMount(msgspec.Struct, frozen=True):
+    """A directory, file or socket of this host from a target's `mounts`."""
 
     source: Path
     inside: str
     read_only: bool
 
 
-def host_directories(target: Target) -> tuple[HostDirectory, ...]:
-    parts = (mount.split(":") for mount in target.mounts)
+def host_mounts(target: Target) -> tuple[HostMount, ...]:
+    """Return a target's `mounts` without its named volumes."""
+    mounts = map(parse_mount, target.mounts)
     return tuple(
-        HostDirectory(Path(source), (more or [source])[0], "ro" in more[1:]) for source, *more in parts
+        HostMount(Path(one.source), one.inside, one.read_only) for one in mounts if not one.is_volume
     )
 
 
-async def check_directories(target: Target, files: HangSafeReader) -> None:
-    """Check that a target's host directories exist and respond, so that a hung one blocks only this target.
+async def check_host_mounts(target: Target, files: HangSafeReader) -> None:
+    """Check that the paths in a target's `mounts` exist and respond. A hung one blocks only this target.
 
     Raises:
-        UnavailableError: one of them does not respond, or is not a directory.
+        UnavailableError: one of them does not respond, or cannot be mounted.
     """
-    for directory in host_directories(target):
-        place = f"{directory.source} in this target's mounts"
-        if not await files.run(place, directory.source.is_dir):
-            text = f"{place} is not a directory on this host"
+    is_vm = KIND_OF_MODEL[target.machine_model] == "VM"
+    for mount in host_mounts(target):
+        place = f"{mount.source} in this target's mounts"
+        if await files.run(place, mount.source.is_dir):
+            continue
+        if not await files.run(place, partial(_is_file_or_socket, mount.source)):
+            text = f"{place} is not a directory, file or socket on this host"
             raise UnavailableError("mounts.not-directory", text, "mount or create it")
+        if is_vm:
+            text = f"{place} is not a directory, and a virtual machine can mount only directories"
+            raise UnavailableError("mounts.not-directory", text, "mount the directory that contains it")
+
+
+def _is_file_or_socket(path: Path) -> bool:
+    return is_file(path) or is_socket(path)
 
 
 # --- for containers: CernVM-FS ---------------------------------------------------------------------------

@@ -25,13 +25,14 @@ class Launch(msgspec.Struct, frozen=True):
     """A target's options with the variables filled in. All of it may be secret: never log or keep it."""
 
     command: tuple[str, ...] = ()
+    """With `entrypoint` in front."""
     variables: Mapping[str, str] = msgspec.field(default_factory=dict)
     directory: str = ""
 
     def as_written(self, message: str, target: Target) -> str:
         """Take the variables out of the program and the directory again, where an error quotes them."""
         pairs = (
-            *zip(self.command[:1], target.command, strict=False),
+            *zip(self.command[:1], target.command_line, strict=False),
             (self.directory, target.working_directory),
         )
         for filled, written in pairs:
@@ -50,8 +51,8 @@ def has_launch(target: Target) -> bool:
 
 
 def public_command(target: Target) -> list[str]:
-    """Return `command` for logs: as it is written, and without passwords."""
-    return list(map(without_password, target.command))
+    """Return `entrypoint` and `command` for logs: as they are written, and without passwords."""
+    return list(map(without_password, target.command_line))
 
 
 def read_launch(target: Target, spec: Spec | None = None) -> Launch:
@@ -72,7 +73,8 @@ def read_launch(target: Target, spec: Spec | None = None) -> Launch:
         raise UnavailableError(
             "variable.relative-directory", text, "correct it, or the variable that it refers to"
         )
-    command = tuple(_expand(target, "command", word, variables) for word in target.command)
+    parts = {"entrypoint": target.entrypoint or (), "command": target.command}
+    command = tuple(_expand(target, option, word, variables) for option in parts for word in parts[option])
     return Launch(command, variables, directory)
 
 
@@ -100,7 +102,14 @@ def read_variables(target: Target, machine: Mapping[str, str] | None = None) -> 
         UnavailableError: the file cannot be read, or a value is not valid.
     """
     known = known_to_file(target, machine)
-    from_file = _read_file(target, known) if target.environment_file else {}
+    from_file: dict[str, str] = {}
+    for name in target.environment_files:
+        from_file |= _read_file(target, name, known | from_file)
+    if sum(map(len, from_file.values())) > TOTAL_MAX:
+        text = (
+            f"the values in {target.name}'s environment_file are longer than {TOTAL_MAX} characters in total"
+        )
+        raise UnavailableError("variable.too-many", text, "pass the long values in files instead")
     known |= from_file | _plain_variables(target)
     for name in _in_order_of_use(target):
         known[name] = _expand(target, f"environment.{name}", target.environment[name], known)
@@ -136,32 +145,27 @@ def _expand(target: Target, option: str, text: str, variables: Mapping[str, str]
         raise UnavailableError(error.problem.about(f"{target.name}'s {option}")) from None
 
 
-def find_file(target: Target) -> Path | None:
-    """Return the path of `environment_file`; None if there is no such file. Raises `OSError`."""
-    return next(filter(is_file, possible_files(target)), None)
-
-
-def possible_files(target: Target) -> list[Path]:
-    """Return where `environment_file` is looked for: in `files_directory`, then beside the settings."""
+def possible_files(target: Target, name: str) -> list[Path]:
+    """Return where an environment file is looked for: in `files_directory`, then beside the settings."""
     folders = [Path(target.files_directory)]
     if place := target.places.get("environment_file"):
         beside = Path(place.file).parent
         folders += [beside, beside.parent] if beside.name == "conf.d" else [beside]
-    return list(dict.fromkeys(folder / target.environment_file for folder in folders))
+    return list(dict.fromkeys(folder / name for folder in folders))
 
 
-def load_file(target: Target) -> tuple[Path, bytes]:
-    """Return the path and contents of `environment_file`, or raise `UnavailableError`. May block."""
-    subject, paths = f"{target.name}'s environment_file", possible_files(target)
+def load_file(target: Target, name: str) -> tuple[Path, bytes]:
+    """Return the path and contents of an environment file, or raise `UnavailableError`. May block."""
+    subject, paths = f"{target.name}'s environment_file", possible_files(target, name)
     try:
-        path = find_file(target)
+        path = next(filter(is_file, paths), None)
         if path is None:
             text = f"{subject} is missing: there is no file {' or '.join(map(str, paths))}"
             raise UnavailableError("variable.no-file", text, "create it on every host")
         with path.open("rb") as file:
             data = file.read(TOTAL_MAX + 1)
     except OSError as error:
-        text = f"{subject} {error.filename or target.environment_file} cannot be read ({error.strerror})"
+        text = f"{subject} {error.filename or name} cannot be read ({error.strerror})"
         raise UnavailableError(
             "variable.file-unreadable", text, "make it readable by the factory's user"
         ) from None
@@ -171,8 +175,8 @@ def load_file(target: Target) -> tuple[Path, bytes]:
     return path, data
 
 
-def _read_file(target: Target, known: Mapping[str, str]) -> dict[str, str]:
-    path, data = load_file(target)
+def _read_file(target: Target, name: str, known: Mapping[str, str]) -> dict[str, str]:
+    path, data = load_file(target, name)
     try:
         return parse_variables(data, known)
     except VariableError as error:

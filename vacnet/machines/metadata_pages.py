@@ -26,7 +26,8 @@ from urllib.parse import urlsplit
 import msgspec
 import structlog
 
-from vacnet.config.model import KIND_OF_MODEL, Model, Network
+from vacnet.config.model import KIND_OF_MODEL, Model
+from vacnet.config.network import Network
 from vacnet.config.text import decode_text, normalize_user_data
 from vacnet.machines.driver import MetadataClient
 from vacnet.machines.machine import WARNING_REPEAT_SECONDS
@@ -166,7 +167,7 @@ class MachineMetadata(msgspec.Struct, frozen=True):
     @property
     def has_network(self) -> bool:
         """Whether it can send requests."""
-        return self.client.spec.target.network is not Network.NONE
+        return self.client.spec.target.network != Network.NONE
 
 
 def _read(path: Path) -> bytes | None:

@@ -23,7 +23,7 @@ from vacnet.config.model import Target
 from vacnet.config.site import Settings
 from vacnet.disk import write_atomically
 from vacnet.drivers.base import RefusalError, find_pattern, start_failure
-from vacnet.drivers.docker.client import NO_SUCH, START_REMEDIES, DockerClient
+from vacnet.drivers.docker.client import NO_INIT, NO_SUCH, START_REMEDIES, DockerClient
 from vacnet.drivers.docker.create import USER_DATA_INSIDE, ContainerPlan, Json
 from vacnet.drivers.docker.pull import ImagePulls
 from vacnet.drivers.docker.start import ContainerStarter
@@ -49,7 +49,6 @@ CREATING_FILE = "creating"
 CREATION_SECONDS = 10.0
 """How long to wait for such a container. It usually takes 0.3 s, but the request may never have been sent."""
 POLL_SECONDS, POLL_SECONDS_MAX = 0.01, 1.0
-_NO_INIT = ("docker-init|container-init|catatonit",)
 _PROGRAM_ERRORS = {
     "exec: .*(not found|no such file)|executable file .*not found": "program.missing",
     "exec: .*(permission denied|is a directory)": "program.no-permission",
@@ -84,7 +83,7 @@ class AttachedContainer(ContainerStarter):
         try:
             await self.start(spec)
         except RefusalError as refusal:
-            if not (self._has_init and find_pattern(refusal.message, _NO_INIT)):
+            if not (self._has_init and find_pattern(refusal.message, [NO_INIT])):
                 raise _explain(refusal) from refusal
             say(WITHOUT_INIT)
             self._has_init = False
@@ -109,7 +108,7 @@ class AttachedContainer(ContainerStarter):
         body |= dict.fromkeys(streams, True) | {"Tty": self._has_terminal}
         body |= {"Labels": {LABEL: spec.target.name}, "Healthcheck": {"Test": ["NONE"]}}
         body["HostConfig"] |= {"Init": self._has_init, "LogConfig": {"Type": "none"}}
-        if not self._uses_entrypoint:
+        if not self._uses_entrypoint and "Entrypoint" not in body:
             body |= {"Entrypoint": body["Cmd"][:1], "Cmd": body["Cmd"][1:]}
         return body
 

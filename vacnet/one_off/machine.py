@@ -72,6 +72,7 @@ def build_spec(target: Target, request: Request, host: HostIdentity, directory: 
         space=host.space,
         target=replace(
             target,
+            entrypoint=target.entrypoint if request.uses_entrypoint else None,
             command=tuple(map(_literal, request.command or SHELL)),
             environment={**terminal, **target.environment},
         ),

@@ -89,7 +89,7 @@ class AttachedProcess(OneProcess):
         private: PrivatePlan = {**command.private, "streams": self._inside}
         if self._has_terminal and command.sandboxed:
             # bwrap begins a new session. Without that, Ctrl-C would reach bwrap too, and end the sandbox.
-            at = len(private["arguments"]) - len(spec.target.command)
+            at = len(private["arguments"]) - len(spec.target.command_line)
             private["arguments"][at:at] = [shutil.which("setsid", path=SYSTEM_PATH) or "setsid", "--ctty"]
         elif self._has_terminal:
             private["terminal"] = os.ttyname(self._inside[0])

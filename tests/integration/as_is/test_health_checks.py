@@ -32,7 +32,7 @@ from tests.integration.process.process_site import (
 )
 from tools.engine import import_tiny_image
 from vacnet.api.space import WorkerHealth
-from vacnet.config.model import Network
+from vacnet.config.network import Network
 from vacnet.drivers.docker import checks as docker_checks
 from vacnet.machines.driver import CHECK_OUTPUT_BYTES, CheckResult, UnavailableError
 from vacnet.machines.environment import SYSTEM_PATH

@@ -146,6 +146,14 @@ async def test_command_variables_and_directory_arrive_exactly_and_are_left_nowhe
     assert {name for name in worker.files_with(SECRET) if not name.endswith(".copy")} == {"PLAIN", "LINES"}
 
 
+@ENGINES
+async def test_entrypoint_user_and_init_apply_in_a_server_too(worker):
+    says = 'echo "$$0 $$1 $(id -u) $$PPID" >$$JOBOUTPUTS/said'
+    options = {"entrypoint": ("${SHELL}", "-c", says, "a"), "container_user": "1234", "init": True}
+    await worker.start(command=("b",), environment={"SHELL": "sh"}, **options)
+    assert (await worker.end(), worker.said) == (0, ["a", "b", "1234", "1"])
+
+
 async def test_no_program_of_the_server_gets_a_value_as_an_argument(worker):
     for program in (worker.cloud.home / "bin").iterdir():
         real = program.readlink()

@@ -2,7 +2,8 @@
 
 import pytest
 
-from vacnet.config.model import Metadata, Network
+from vacnet.config.model import Metadata
+from vacnet.config.network import Network
 from vacnet.drivers.libvirt import domain
 from vacnet.machines.directory import read_message
 

@@ -5,7 +5,7 @@ import json
 
 from tests.integration.process.process_site import MIB, until
 from tools.engine import tiny_archive
-from vacnet.config.model import Network
+from vacnet.config.network import Network
 from vacnet.drivers.process import processes
 
 WAIT = "echo ready; until [ -e $JOBOUTPUTS/go ]; do sleep 0.05; done"  # a shell can only poll

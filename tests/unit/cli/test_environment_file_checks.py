@@ -89,3 +89,14 @@ def test_config_check_names_the_line_once_and_hides_its_value(check_file, tmp_pa
 
 def test_only_the_first_of_many_disputed_lines_are_reported(check_file):
     assert len(check_file("A=$$\n" * 100)) == LINES_MAX
+
+
+def test_each_of_several_files_is_checked_with_the_variables_of_those_before_it(check, tmp_path):
+    (tmp_path / "etc/a.env").write_text("HOST=db\n")
+    (tmp_path / "etc/b.env").write_text("URL=$HOST\nOTHER=$GONE\nPASSWORD=a\n")
+    (tmp_path / "etc/b.env").chmod(0o644)
+    found = check(f"{PROCESS}[targets.a]\ncommand = 'true'\nenvironment_file = ['a.env', 'b.env']")
+    assert [(one["place"]["line"], one["code"]) for one in found if "b.env" in one["place"]["file"]] == [
+        (2, "variable.dollar-kept")
+    ]
+    assert not any("a.env" in one["message"] for one in found)

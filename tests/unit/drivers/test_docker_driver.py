@@ -65,7 +65,7 @@ class Store:
             "State": self.state,
             "Config": {"Labels": self.made["Labels"]},
             "HostConfig": self.made["HostConfig"],
-            "Mounts": [{"Type": "volume", "Source": str(self.volume)}],
+            "Mounts": [{"Type": "volume", "Name": "b" * 64, "Source": str(self.volume)}],
             "Storage": {"RootFS": {"Snapshot": {"Name": "overlayfs"}}},
         }
 

@@ -39,7 +39,7 @@ SHOWN: dict[str, Any] = {
     "Config": {"Labels": {"vacnet.disk_bytes": "77"}, "StopSignal": "SIGUSR1"},
     "HostConfig": {"Memory": 5, "StorageOpt": {"size": "77"}},
     "GraphDriver": {"Name": "overlay2", "Data": {"UpperDir": "/upper"}},
-    "Mounts": [{"Type": "bind", "Source": "/b"}, {"Type": "volume", "Source": "/v"}],
+    "Mounts": [{"Type": "bind", "Source": "/b"}, {"Type": "volume", "Name": "b" * 64, "Source": "/v"}],
     "LogPath": "/log",
 }
 

@@ -7,7 +7,8 @@ import pwd
 import pytest
 
 from tests import wording
-from vacnet.config.model import Model, Network, Target
+from vacnet.config.model import Model, Target
+from vacnet.config.network import Network
 from vacnet.drivers.process import system_calls
 from vacnet.drivers.process.sandbox import NOT_INSTALLED, TURNED_OFF
 from vacnet.drivers.process.services import host, subordinate_ids

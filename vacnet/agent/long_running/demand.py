@@ -115,7 +115,7 @@ class LongRunningDemand(DemandSource):
             was = machine.definition
             if was.is_long_running or machine.waits:
                 continue
-            if was.runs_as_is and target.runs_as_is and was.command == target.command:
+            if was.runs_as_is and target.runs_as_is and was.command_line == target.command_line:
                 local.give_up(machine)
                 machine.definition = replace(was, idle_seconds=target.idle_seconds, revision=ADOPTED)
                 count_as_worker(machine)

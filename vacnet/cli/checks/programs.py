@@ -9,7 +9,7 @@ from pathlib import Path
 from vacnet.config.model import Model, Target
 from vacnet.config.program import without_password
 from vacnet.config.show import SECRET_NAME
-from vacnet.config.variables import references
+from vacnet.config.variables import read_assignments, references
 from vacnet.drivers.apptainer.driver import can_set
 from vacnet.drivers.apptainer.image_config import read_image_config
 from vacnet.drivers.apptainer.images import pulled_file, remote_image
@@ -17,7 +17,7 @@ from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.process.prepare import Capabilities
 from vacnet.fetch.user_data import local_path
 from vacnet.host.checks import check_open_secret, with_effect
-from vacnet.machines.environment import Launch, find_file, read_launch
+from vacnet.machines.environment import Launch, load_file, read_launch
 from vacnet.problems import Problem, ProblemError
 
 Found = tuple[str, Problem]
@@ -79,10 +79,12 @@ def _check_secrets(target: Target, launch: Launch) -> Iterator[Found]:
         for name, value in launch.variables.items()
         if value and (SECRET_NAME.search(name) or without_password(value) != value)
     }
-    file = find_file(target) if secrets.keys() - target.environment.keys() else None
-    if file and (problem := check_open_secret(file)):
-        yield "environment_file", problem
-    written = " ".join(target.command)
+    from_files = secrets.keys() - target.environment.keys()
+    for file, data in (load_file(target, name) for name in target.environment_files):
+        has_secret = any(one.name in from_files for one in read_assignments(data))
+        if has_secret and (problem := check_open_secret(file)):
+            yield "environment_file", problem
+    written = " ".join(target.command_line)
     shown = [f"${{{name}}}" for name in sorted(secrets.keys() & references(written))]
     if not shown and _PASSWORD.search(written):
         shown = ["the password in a URL"]

@@ -18,7 +18,8 @@ from vacnet.cli.checks.programs import Found, check_program
 from vacnet.cli.checks.project_names import NAME_CHECKS
 from vacnet.cli.cloud import ask_cloud, problem_of
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.model import Network, Target
+from vacnet.config.model import Target
+from vacnet.config.network import Network
 from vacnet.config.sections import MIB
 from vacnet.config.site import Settings
 from vacnet.config.text import is_loopback, parse_ip
@@ -89,7 +90,7 @@ def project_problems(
 
 def _check_way_back(settings: Settings) -> Problem | None:
     """Check the address at which servers reach the factory, unless no target's machines have a network."""
-    if settings.targets and not settings.pipes and all(t.network is Network.NONE for t in settings.targets):
+    if settings.targets and not settings.pipes and all(t.network == Network.NONE for t in settings.targets):
         return None
     try:
         url = remote_address(settings.metadata)[2]

@@ -30,7 +30,7 @@ _EXACTLY_ONE = "min_machines_running = 1 and max_machines_running = 1"
 
 def check_schedulers(settings: Settings) -> Iterator[FileProblem]:
     for target in settings.targets:
-        if target.target_share > 0 and (problem := _check(target, " ".join(target.command))):
+        if target.target_share > 0 and (problem := _check(target, " ".join(target.command_line))):
             yield at_target(target, "command", problem)
 
 

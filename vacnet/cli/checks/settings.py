@@ -17,6 +17,7 @@ from vacnet.cli.checks.capabilities import capabilities_for
 from vacnet.cli.checks.environment_files import check_environment_file
 from vacnet.cli.checks.gpus import check_gpus
 from vacnet.cli.checks.isolation import check_isolation
+from vacnet.cli.checks.mounts import check_mounts
 from vacnet.cli.checks.options import check_options
 from vacnet.cli.checks.places import at_target
 from vacnet.cli.checks.programs import check_program
@@ -38,14 +39,13 @@ from vacnet.config.text import is_loopback, parse_address, parse_ip
 from vacnet.drivers.apptainer.driver import find_program
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.docker import driver as docker_driver
+from vacnet.drivers.docker.named_objects import find_missing_objects
 from vacnet.drivers.docker.pull import find_missing_images
-from vacnet.drivers.host import check_directories, host_directories
 from vacnet.drivers.libvirt import disks
 from vacnet.drivers.libvirt import driver as libvirt_driver
 from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.openstack.images import PROJECT_IMAGE
 from vacnet.drivers.process import prepare
-from vacnet.drivers.process.sandbox import check_mounts
 from vacnet.fetch import http, image_checks
 from vacnet.fetch.commands import NO_SHELL, why_not_runnable
 from vacnet.fetch.credentials import CredentialSource
@@ -61,7 +61,7 @@ from vacnet.machines import user_data
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import has_launch
 from vacnet.machines.metadata_pages import SITE_BYTES_MAX
-from vacnet.machines.spec import OWN_USER_MODELS, BadNameError, machine_name, machine_paths, split_node_name
+from vacnet.machines.spec import OWN_USER_MODELS, BadNameError, machine_name, split_node_name
 from vacnet.problems import Problem
 from vacnet.quantities import plural
 from vacnet.view.reasons import why_too_large
@@ -288,23 +288,9 @@ def _offers_to_processes(settings: Settings, targets: list[Target]) -> dict[str,
 def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
     targets = [target for target in settings.targets if target.mounts]
     files, offers = HangSafeReader(), _offers_to_processes(settings, targets)
-
-    async def check(target: Target) -> Problem | None:
-        try:
-            await check_directories(target, files)
-            if target.machine_model is Model.PROCESS:
-                found = offers[target.name]
-                reason = found.no_sandbox_reason if found else ""
-                await files.run(f"{target.name}'s mounts", lambda: check_mounts(target, reason))
-                if found:
-                    await prepare.check_mount_points(target, found, files)
-        except UnavailableError as error:
-            return error.problem
-        return _check_mount_points(target)
-
-    for target, problem in zip(targets, _gather(map(check, targets)), strict=True):
-        if problem:
-            yield at_target(target, "mounts", with_effect(problem, _NO_START))
+    checks = (check_mounts(one, offers.get(one.name), files, settings.docker) for one in targets)
+    for target, found in zip(targets, _gather(checks), strict=True):
+        yield from (at_target(target, "mounts", problem) for problem in found)
 
 
 def _check_programs(settings: Settings) -> Iterator[FileProblem]:
@@ -318,17 +304,6 @@ def _check_programs(settings: Settings) -> Iterator[FileProblem]:
 def _check_environment_files(settings: Settings) -> Iterator[FileProblem]:
     found = _gather(check_environment_file(one) for one in settings.targets if one.environment_file)
     yield from dict.fromkeys(problem for problems in found for problem in problems)
-
-
-def _check_mount_points(target: Target) -> Problem | None:
-    """Check that no two mounts have the same path in a machine: engines refuse that, or hide one of them."""
-    points = [*(directory.inside for directory in host_directories(target)), *target.tmp_binds]
-    if target.machine_model in (Model.DOCKER, Model.APPTAINER):
-        points += ["/user_data", *machine_paths(target.machine_model, Path("/")).values()]
-    if duplicate := next((point for point in points if points.count(point) > 1), ""):
-        text = f"two directories would be mounted at {duplicate}"
-        return Problem("mounts.duplicate", text, "change one of the paths in `mounts`")
-    return None
 
 
 def _user_data(settings: Settings) -> Iterator[FileProblem]:
@@ -392,6 +367,8 @@ def _check_docker(settings: Settings) -> Iterator[FileProblem]:
     for target in targets:
         if target.root_image in missing:
             yield at_target(target, "root_image", missing[target.root_image])
+        for option, problem in asyncio.run(find_missing_objects(settings.docker, target)):
+            yield at_target(target, option, problem)
 
 
 def _check_apptainer(settings: Settings) -> Iterator[FileProblem]:

@@ -51,7 +51,7 @@ class Counted(msgspec.Struct, frozen=True):
             return False
         if self.similarity(other) >= SIMILARITY_MIN:
             return True
-        if listed := _LISTS_QUEUES.search(" ".join(self.target.command)):
+        if listed := _LISTS_QUEUES.search(" ".join(self.target.command_line)):
             return other.name in listed[1].strip("'\"").split(",")
         is_library = self.queue.kind not in {QueueKind.LIST, QueueKind.RABBITMQ}
         is_same_application = self.server.service is Service.REDIS and other.prefix is None

@@ -25,7 +25,7 @@ _UNSUITED = frozenset(
     {
         *("target.too-large", "docker.not-installed", "docker.only-podman", "docker.no-socket"),
         *("docker.not-listening", "apptainer.not-installed", "apptainer.no-namespaces"),
-        *("libvirt.no-library", "libvirt.no-answer", "private-docker.not-installed"),
+        *("libvirt.no-library", "libvirt.no-answer", "private-docker.not-installed", "docker.no-network"),
     }
 )
 """What a host may lack on purpose, because the target is meant for other hosts."""

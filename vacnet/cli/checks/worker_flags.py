@@ -15,7 +15,7 @@ import msgspec
 from vacnet.agent.workers.flags import flag_value, shows_host_name
 from vacnet.config.model import Model, Target
 from vacnet.config.queue import Queue, QueueKind
-from vacnet.drivers.host import host_directories
+from vacnet.drivers.host import host_mounts
 from vacnet.host.checks import with_effect
 from vacnet.machines.environment import SYSTEM_PATH, Launch
 from vacnet.paths import is_file
@@ -36,7 +36,7 @@ _MINGLES = "waits a second for other workers when it starts"
 
 def check_flags(target: Target, queue: Queue, launch: Launch) -> Iterator[Problem]:
     """Yield advice for the target's command. This reads files, and so may block."""
-    line = " ".join(target.command)
+    line = " ".join(target.command_line)
     if queue.kind is QueueKind.RQ:
         yield from _check_rq(line)
     elif queue.kind is QueueKind.SIDEKIQ and target.is_long_running:
@@ -78,7 +78,7 @@ def _celery_version(target: Target, launch: Launch) -> tuple[int, int] | None:
     name = launch.command[0]
     path = name if "/" in name else shutil.which(name, path=launch.variables.get("PATH", SYSTEM_PATH))
     program = Path(launch.directory, path or "")
-    moved = (one.inside for one in host_directories(target) if Path(one.inside) != one.source)
+    moved = (one.inside for one in host_mounts(target) if Path(one.inside) != one.source)
     if not (path and program.is_absolute()) or any(map(program.is_relative_to, moved)):
         return None
     root = program.parent.parent

@@ -32,7 +32,7 @@ from vacnet.drivers.apptainer.images import ApptainerImages, FindFile, tmpdir
 from vacnet.drivers.base import launch_of, payload_variables, shorten
 from vacnet.drivers.file_copies import with_mounts_copied
 from vacnet.drivers.gpus import Gpus, Maker
-from vacnet.drivers.host import CVMFS, FUSE, check_cvmfs_in_time, host_directories
+from vacnet.drivers.host import CVMFS, FUSE, check_cvmfs_in_time, host_mounts
 from vacnet.drivers.process.driver import ProcessDriver
 from vacnet.drivers.process.gpus import usable_gpus
 from vacnet.drivers.process.hosts_file import HOSTS, with_own_name
@@ -222,8 +222,8 @@ def build_command(
         binds.append((folders[-1], inside, ""))
     if spec.target.allow_containers and exists(FUSE):
         binds.append((FUSE, str(FUSE), ""))
-    for directory in host_directories(spec.target):
-        binds.append((directory.source, directory.inside, "ro" if directory.read_only else ""))
+    for mount in host_mounts(spec.target):
+        binds.append((mount.source, mount.inside, "ro" if mount.read_only else ""))
     variables = payload_variables(spec, Model.APPTAINER) | dict([marker_inside(home)])
     variables |= user_variables(user_name)
     gpu_arguments = [GPU_OPTIONS[gpus.maker]] if gpus else []
@@ -264,7 +264,8 @@ def _with_launch(command: Command, target: Target, launch: Launch, config: Image
     default_directory = (config.working_dir if target.runs_as_is else "") or options[at]
 
     def arguments(words: Sequence[str], directory: str) -> list[str]:
-        inside = [*(config.entrypoint or ()), *words] if words else []
+        entrypoint = config.entrypoint if target.entrypoint is None else ()
+        inside = [*(entrypoint or ()), *words] if words else []
         inside = inside if target.runs_as_is else [container_command]
         placed = [*options[:at], directory or default_directory, *options[at + 1 :]]
         # Without --no-eval, a shell would expand the values of variables.

@@ -284,7 +284,9 @@ def rate_limit_remedy(section: str) -> str:
 
 
 RATE_LIMITED = "toomanyrequests|too many requests|rate limit"
+NO_INIT = "docker-init|container-init|catatonit"
 START_REMEDIES = {
+    NO_INIT: "install the engine's init program: catatonit for Podman, or docker-init for Docker",
     "no space left on device|disk quota exceeded": (
         "free some space on the engine's disk (`docker system df` or `podman system df` shows disk usage)"
     ),

@@ -6,7 +6,8 @@ processes. The payload's command is passed as a list, so no shell splits it.
 
 Paths inside the container are the same as in Vac 3 (`machines.spec.machine_paths`). A pipe cannot choose
 which parts of the host are visible: its `tmp_binds` only name paths inside. Host directories are passed as
-mounts and not with ``-v``, which would create a missing source directory, owned by root.
+mounts and not with ``-v``, which would create a missing source directory, owned by root. Only ``-v`` can
+relabel a source for SELinux, so it is used for that, after `start` has checked that the source exists.
 
 Differences from Vac 3: hard limits in addition to CPU shares, `no-new-privileges`, a log of limited size, and
 the three Machine/Job Features variables, where payloads look first according to HSF-TN-2016-02.
@@ -24,13 +25,14 @@ from typing import Any
 
 import msgspec
 
-from vacnet.config.model import Model
+from vacnet.config.model import Model, Target
+from vacnet.config.mounts import parse_mount
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import payload_variables
 from vacnet.drivers.docker.log_driver import FILES, log_options
 from vacnet.drivers.docker.pull import image_reference
 from vacnet.drivers.file_copies import as_originals
-from vacnet.drivers.host import CVMFS, FUSE, host_directories
+from vacnet.drivers.host import CVMFS, FUSE
 from vacnet.drivers.process.limits import PERIOD_MICROSECONDS
 from vacnet.machines.environment import NO_LAUNCH, Launch, public_command
 from vacnet.machines.spec import (
@@ -66,18 +68,23 @@ Json = dict[str, Any]
 
 
 class Bind(msgspec.Struct, frozen=True):
-    """A path of this host that is mounted in the container."""
+    """A path of this host, or a named volume, that is mounted in the container."""
 
     source: Path
+    """Relative if it is the name of a volume."""
     inside: str
     read_only: bool = False
     propagation: str = ""
     """Empty means the engine's default, `rprivate`."""
 
+    @property
+    def kind(self) -> str:
+        return "bind" if self.source.is_absolute() else "volume"
+
     def mount(self) -> Json:
         """Return the mount in the form of the Engine API."""
         mount = {
-            "Type": "bind",
+            "Type": self.kind,
             "Source": str(self.source),
             "Target": self.inside,
             "ReadOnly": self.read_only,
@@ -86,14 +93,14 @@ class Bind(msgspec.Struct, frozen=True):
 
     def option(self) -> str:
         """Return the value for ``docker run --mount``."""
-        parts = ["type=bind", f"source={self.source}", f"target={self.inside}"]
+        parts = [f"type={self.kind}", f"source={self.source}", f"target={self.inside}"]
         parts += ["readonly"] if self.read_only else []
         parts += [f"bind-propagation={self.propagation}"] if self.propagation else []
         return ",".join(parts)
 
 
 def machine_binds(spec: Spec, cvmfs: Path) -> Iterator[Bind]:
-    """Yield all binds of a machine. Its directory has to be prepared before."""
+    """Yield the binds of a machine that need no label. Its directory has to be prepared before."""
     paths, home = machine_paths(Model.DOCKER, spec.directory), spec.directory
     if exists(home / USER_DATA):
         yield Bind(home / USER_DATA, USER_DATA_INSIDE, read_only=True)
@@ -107,8 +114,9 @@ def machine_binds(spec: Spec, cvmfs: Path) -> Iterator[Bind]:
         yield Bind(cvmfs, str(CVMFS), read_only=True, propagation="rslave")
     for inside in spec.target.tmp_binds:
         yield Bind(_tmp_bind(home, inside), inside)
-    for directory in host_directories(spec.target):
-        yield Bind(directory.source, directory.inside, directory.read_only)
+    for mount in map(parse_mount, spec.target.mounts):
+        if not mount.relabels:
+            yield Bind(Path(mount.source), mount.inside, mount.read_only)
 
 
 def _tmp_bind(home: Path, inside: str) -> Path:
@@ -194,11 +202,13 @@ class ContainerPlan(msgspec.Struct, frozen=True, kw_only=True):
     def command(self) -> list[str]:
         """The arguments for the image's entrypoint, without secrets. Empty for user_data or its `CMD`."""
         command = self.spec.target.container_command
-        return public_command(self.spec.target) if command == USER_DATA_INSIDE else [command]
+        words = public_command(self.spec.target)[entrypoint_words(self.spec.target) :]
+        return words if command == USER_DATA_INSIDE else [command]
 
     def body(self) -> Json:
         """Return the body of the request that creates the container."""
-        body: Json = {"Image": self.image, "Cmd": list(self.launch.command) or self.command}
+        filled = list(self.launch.command[entrypoint_words(self.spec.target) :])
+        body: Json = {"Image": self.image, "Cmd": filled or self.command}
         host: Json = {}
         for option in _options(self):
             body.update(option.top)
@@ -214,20 +224,31 @@ class ContainerPlan(msgspec.Struct, frozen=True, kw_only=True):
         return shlex.join(["docker", "run", "--detach", *arguments, self.image, *self.command])
 
 
+def entrypoint_words(target: Target) -> int:
+    """Return how many words of a target's command line become the container's entrypoint.
+
+    ``docker run --entrypoint`` takes only one, and engines disagree on what an empty entrypoint means.
+    """
+    return 0 if target.entrypoint is None else 1
+
+
 def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     """Yield all options, in the order in which a person would write them."""
     spec = plan.spec
     yield _top_level_option(["--name", spec.name])
     if not plan.command and not spec.target.runs_as_is:
         yield _top_level_option(["--entrypoint", USER_DATA_INSIDE], Entrypoint=[USER_DATA_INSIDE])
+    if spec.target.entrypoint is not None:
+        written = public_command(spec.target)[0]
+        yield _top_level_option(["--entrypoint", written], Entrypoint=[(*plan.launch.command, written)[0]])
     yield _top_level_option(["--hostname", spec.host_name], Hostname=spec.host_name)
     yield from _limit_options(spec, plan.settings)
     yield from _disk_options(plan)
     yield from _privilege_options(plan)
     yield from _gpu_options(plan)
-    binds = list(machine_binds(spec, plan.cvmfs))
-    arguments = [word for bind in binds for word in ("--mount", bind.option())]
-    yield _host_config_option(arguments, Mounts=[bind.mount() for bind in binds])
+    yield from _mount_options(plan)
+    if network := spec.target.docker_network:
+        yield _host_config_option(["--network", network], NetworkMode=network)
     yield _log_option(plan)
     # The engine waits this long for the container when the engine itself is stopped.
     seconds = max(spec.target.grace_seconds, plan.settings.stop_grace_seconds)
@@ -235,6 +256,14 @@ def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     yield from _program_options(spec, plan.launch)
     # Not in the command line: the factory should not manage a container that somebody creates by hand.
     yield _top_level_option([], Labels=build_labels(plan))
+
+
+def _mount_options(plan: ContainerPlan) -> Iterator[ContainerOption]:
+    binds = list(machine_binds(plan.spec, plan.cvmfs))
+    arguments = [word for bind in binds for word in ("--mount", bind.option())]
+    yield _host_config_option(arguments, Mounts=[bind.mount() for bind in binds])
+    if labelled := [str(mount) for mount in map(parse_mount, plan.spec.target.mounts) if mount.relabels]:
+        yield _host_config_option([word for one in labelled for word in ("--volume", one)], Binds=labelled)
 
 
 def _program_options(spec: Spec, launch: Launch) -> Iterator[ContainerOption]:
@@ -247,6 +276,10 @@ def _program_options(spec: Spec, launch: Launch) -> Iterator[ContainerOption]:
         yield _top_level_option(["--workdir", target.working_directory], WorkingDir=launch.directory)
     if target.stop_signal:
         yield _top_level_option(["--stop-signal", target.stop_signal], StopSignal=target.stop_signal)
+    if target.container_user:
+        yield _top_level_option(["--user", target.container_user], User=target.container_user)
+    if target.init:
+        yield _host_config_option(["--init"], Init=True)
 
 
 def _limit_options(spec: Spec, settings: DockerSettings) -> Iterator[ContainerOption]:

@@ -42,6 +42,7 @@ from vacnet.drivers.docker.client import (
 )
 from vacnet.drivers.docker.create import ContainerPlan
 from vacnet.drivers.docker.log_driver import FILES, HostLogDriver
+from vacnet.drivers.docker.named_objects import check_network
 from vacnet.drivers.docker.pull import ImagePulls, image_reference
 from vacnet.drivers.docker.status import INSPECT_SECONDS, Container, parse_container
 from vacnet.drivers.file_copies import with_mounts_copied
@@ -98,7 +99,8 @@ class ContainerStarter:
         except OSError as error:
             text = f"{error.filename} cannot be created or changed"
             raise file_error("container.cannot-prepare", text, error) from error
-        await host.check_directories(spec.target, self.files)
+        await host.check_host_mounts(spec.target, self.files)
+        await check_network(self._client, spec.target)
         if spec.target.cvmfs_repositories:
             await host.check_cvmfs_in_time(self._cvmfs, spec.target.cvmfs_repositories, self.files)
         always_pulls = self._pulls.settings.pull_policy is PullPolicy.ALWAYS
@@ -191,7 +193,9 @@ class ContainerStarter:
             self._remaps_users = await self._client.ask(remaps_users)
         image = await self._client.ask(lambda api: api.image(image_reference(spec.target.root_image)))
         if not self._remaps_users:
-            await asyncio.to_thread(create.restrict_token, spec, user_number(image or {}))
+            await asyncio.to_thread(
+                create.restrict_token, spec, user_number(image or {}, spec.target.container_user)
+            )
 
     async def _layer_bytes(self, spec: Spec) -> int:
         """Return the size limit of the writable layer; 0 if it has none or the engine cannot enforce it."""
@@ -254,9 +258,9 @@ def remaps_users(api: Api) -> bool:
     return not api.podman and any("userns" in str(row) for row in api.info().get("SecurityOptions") or ())
 
 
-def user_number(image: Mapping[str, Any]) -> int | None:
-    """Return the uid of an image's user, or None if it is a name that only the image can resolve."""
-    name = str((image.get("Config") or {}).get("User") or "").partition(":")[0].lstrip("+-")
+def user_number(image: Mapping[str, Any], container_user: str = "") -> int | None:
+    """Return the uid of a container's user, or None if it is a name that only the image can resolve."""
+    name = str(container_user or (image.get("Config") or {}).get("User") or "").partition(":")[0].lstrip("+-")
     return 0 if name in {"", "root"} else int(name) if name.isdecimal() else None
 
 

@@ -30,6 +30,7 @@ Sources: Docker Engine API 1.41 and 1.52, "Inspect a container"; the latter has 
 
 from __future__ import annotations
 
+import re
 import signal
 import time
 from collections.abc import Iterator, Mapping
@@ -142,7 +143,7 @@ def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
     )
     labels, driver = json_object(config, "Labels"), json_object(data, "GraphDriver")
     upper = json_object(driver, "Data").get("UpperDir")
-    mounts = [one for one in data.get("Mounts") or () if one.get("Type") == "volume" and one.get("Source")]
+    mounts = [one for one in data.get("Mounts") or () if _is_own_volume(one)]
     return Container(
         id=str(data["Id"]),
         machine_id=machine_id,
@@ -165,6 +166,12 @@ def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
         restarts=json_object(host, "RestartPolicy").get("Name") not in {None, "", "no"},
         image_check=parse_image_check(state),
     )
+
+
+def _is_own_volume(mount: Mapping[str, Any]) -> bool:
+    """Whether it is an anonymous volume. A named one is shared, and so is not part of a machine's disk."""
+    is_anonymous = re.fullmatch("[0-9a-f]{64}", str(mount.get("Name")))
+    return bool(mount.get("Type") == "volume" and mount.get("Source") and is_anonymous)
 
 
 def unix_seconds(text: object) -> float | None:

@@ -26,7 +26,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 
 from vacnet.drivers import base
-from vacnet.drivers.host import HostDirectory, host_directories
+from vacnet.drivers.host import HostMount, host_mounts
 from vacnet.drivers.libvirt.disks import Disk, qemu_format
 from vacnet.drivers.libvirt.network import BLOCK, METADATA_ADDRESS, PREFIX_LENGTH, Card
 from vacnet.machines.spec import CONSOLE, LABEL_PREFIX, Spec
@@ -137,7 +137,7 @@ def domain_xml(plan: DomainPlan) -> str:
     _add_behaviour(top, plan)
     devices = _add(top, "devices")
     _add_devices(devices, plan)
-    if directories := host_directories(spec.target):
+    if directories := host_mounts(spec.target):
         _add_directories(top, devices, directories)
     if plan.card and not plan.network:
         _add_user_network(_add(top, f"{{{QEMU}}}commandline"), plan.card)
@@ -214,7 +214,7 @@ def _add_disk(devices: ET.Element, disk: Disk, *, changes_owners: bool) -> None:
         _add(image, "seclabel", model="dac", relabel="no")
 
 
-def _add_directories(top: ET.Element, devices: ET.Element, directories: Iterable[HostDirectory]) -> None:
+def _add_directories(top: ET.Element, devices: ET.Element, directories: Iterable[HostMount]) -> None:
     """Share host directories with the guest, which mounts them using their inside paths as tags."""
     memory = _add(top, "memoryBacking")  # virtiofsd needs access to the guest's memory
     _add(memory, "source", type="memfd")

@@ -23,10 +23,10 @@ from pathlib import Path
 import structlog
 from msgspec.structs import replace
 
-from vacnet.config.model import Network
+from vacnet.config.network import Network
 from vacnet.config.sections import LibvirtSettings
 from vacnet.drivers.base import HangSafeReader, RefusalError, name_taken_error
-from vacnet.drivers.host import Virtualization, check_directories, inspect_virtualization
+from vacnet.drivers.host import Virtualization, check_host_mounts, inspect_virtualization
 from vacnet.drivers.libvirt import disks, status
 from vacnet.drivers.libvirt.client import AS_ROOT, Connection, LibvirtClient, explain_refusal
 from vacnet.drivers.libvirt.disks import LAYOUTS, Disk
@@ -125,7 +125,7 @@ class DomainStarter:
 
     async def _plan(self, spec: Spec, *, in_use: bool) -> DomainPlan:
         found, card = await self.host(), self._network_card(spec)
-        await check_directories(spec.target, self.files)
+        await check_host_mounts(spec.target, self.files)
         image = await self._images.hold(spec.target, spec.directory)
         if self._as_root and (why := await asyncio.to_thread(disks.find_unreadable, image.path, found.user)):
             raise UnavailableError(why)
@@ -160,7 +160,7 @@ class DomainStarter:
         return made
 
     def _network_card(self, spec: Spec) -> Card | None:
-        if spec.target.network is Network.NONE:
+        if spec.target.network == Network.NONE:
             return None
         if spec.number >= self._network.machines:
             raise UnavailableError(

@@ -100,6 +100,7 @@ def container_user_data(
         "model": "docker" if is_docker else "apptainer",
         "name": spec.name,
         "image": engine.image,
+        "container_user": target.container_user,
         "repositories": " ".join(_repositories(spec)),
         "machine_keys": " ".join(filter(_KEY.fullmatch, metadata.feature_keys(MACHINEFEATURES))),
         "job_keys": " ".join(filter(_KEY.fullmatch, metadata.feature_keys(JOBFEATURES))),

@@ -235,6 +235,7 @@ prepare_docker() {
         thrice "$engine" pull --quiet "$image" || fail 700 "image $image cannot be pulled: $(last_words)"
         user=$("$engine" image inspect --format '{{.Config.User}}' "$image")
     }
+    user=${container_user:-$user}
     case ${user%%:*} in
     '' | root) ;;
     *[!0-9]*) token_mode=644 ;;

@@ -22,7 +22,8 @@ import structlog
 from msgspec.structs import replace
 
 from vacnet.config.contradictions import PROGRAM_OPTIONS
-from vacnet.config.model import Model, Network, Target
+from vacnet.config.model import Model, Target
+from vacnet.config.network import Network
 from vacnet.config.sections import MIB, DockerSettings, OpenStackSettings
 from vacnet.config.site import Settings
 from vacnet.drivers.base import HangSafeReader, RefusalError, launch_of
@@ -265,7 +266,7 @@ class OpenStackDriver(EngineDriver[Server]):
         """Let the metadata service answer a machine's server."""
         if not needs_launch(spec.target):
             return WayBack(
-                "" if spec.target.network is Network.NONE else await self._metadata.add_remote(spec)
+                "" if spec.target.network == Network.NONE else await self._metadata.add_remote(spec)
             )
         launch = await asyncio.to_thread(launch_script, spec, await launch_of(spec, self._files))
         way_back = await self._metadata.add_launch(spec, launch)
@@ -458,7 +459,7 @@ def why_unfit(target: Target, settings: OpenStackSettings) -> Problem | None:
         text = f"containers run inside a server, but container_image is not set in {SECTION}"
         remedy = f"set it to a cloud image with cloud-init: {PROJECT_IMAGE}NAME or a URL"
         return Problem("openstack.no-container-image", text, remedy)
-    if is_container(target) and target.network is Network.NONE:
+    if is_container(target) and target.network == Network.NONE:
         text = "the target has no network, but a container's server gets its files from the factory"
         return Problem(
             "openstack.no-way-back", text, "remove network, or run the target only on other factories"
@@ -476,6 +477,11 @@ def _why_out_of_reach(target: Target) -> Problem | None:
     if target.worker_health_command:
         text = "the target has worker_health_command, but vacnet cannot run a command inside a server"
         return Problem("openstack.health-check", text, "remove it, or run the target only on other factories")
+    if target.docker_network:
+        text = "the target has a Docker network, but a server has only its engine's default network"
+        return Problem(
+            "openstack.docker-network", text, "remove network, or run the target only on your hosts"
+        )
     if target.mounts:
         text = "the target has mounts, but a server cannot see directories of this host"
         return Problem("openstack.mounts", text, "remove mounts, or run the target only on other factories")

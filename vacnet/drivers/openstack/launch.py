@@ -16,7 +16,7 @@ from pathlib import Path
 
 from vacnet.config.model import Model, Target
 from vacnet.drivers.base import payload_variables
-from vacnet.drivers.docker.create import USER_DATA_INSIDE
+from vacnet.drivers.docker.create import USER_DATA_INSIDE, entrypoint_words
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import Launch, has_launch
 from vacnet.machines.spec import Spec
@@ -49,8 +49,10 @@ def launch_script(spec: Spec, launch: Launch) -> bytes:
     lines = "".join(f"{name}={value}\n" for name, value in variables.items() if name not in exported)
     options = [word for name in exported for word in ("--env", name)]
     options += ["--workdir", launch.directory] if launch.directory else []
+    at = entrypoint_words(target)
+    options += ["--entrypoint", launch.command[0]] if at else []
     entry = [] if target.container_command == USER_DATA_INSIDE else [target.container_command]
-    is_filled = (launch.command[:1], launch.directory) != (target.command[:1], target.working_directory)
+    is_filled = (launch.command[:1], launch.directory) != (target.command_line[:1], target.working_directory)
     script = (
         f"hides_errors={'yes' if is_filled else ''}",
         f'printf %s {_leaving_program()} | base64 -d >"$home/leave.pyz"' if target.gets_one_signal else "",
@@ -59,7 +61,7 @@ def launch_script(spec: Spec, launch: Launch) -> bytes:
         # As arguments first: a variable may have the name of one of the script's.
         f'set -- "$@" --env-file "$private/variables" {shlex.join(options)} "$image"',
         *(f"export {name}={shlex.quote(value)}" for name, value in exported.items()),
-        f'exec "$@" {shlex.join(launch.command or entry)}',
+        f'exec "$@" {shlex.join(launch.command[at:] or entry)}',
         ")\n",
     )
     return "\n".join(script).encode()

@@ -7,7 +7,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from vacnet.config.model import KIND_OF_MODEL, Model, Network, Target
+from vacnet.config.model import KIND_OF_MODEL, Model, Target
+from vacnet.config.network import Network
 from vacnet.config.sections import GIB, DockerSettings, OpenStackSettings
 from vacnet.drivers.openstack.cloud import VERSION, Cloud, is_id
 from vacnet.drivers.openstack.container import container_user_data
@@ -104,7 +105,7 @@ def server_request(
         "name": spec.name,
         "imageRef": "" if settings.volume_gb else image.id,
         "flavorRef": choice.flavor.id,
-        "networks": "none" if spec.target.network is Network.NONE else networks,
+        "networks": "none" if spec.target.network == Network.NONE else networks,
         "config_drive": True,
         "metadata": {**settings.server_metadata, **spec.labels(), **urls, "machinetype": spec.target.name},
         "tags": [TAG],

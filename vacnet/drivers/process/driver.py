@@ -25,7 +25,7 @@ from vacnet.config.model import Model, Target
 from vacnet.config.sections import ProcessSettings
 from vacnet.config.site import Settings
 from vacnet.drivers.base import FACTORY_LABEL, FailureLog, HangSafeReader, Locks, file_error, launch_of
-from vacnet.drivers.host import check_directories
+from vacnet.drivers.host import check_host_mounts
 from vacnet.drivers.process import (
     checks,
     limits,
@@ -166,7 +166,7 @@ class ProcessDriver:
     async def _prepare(self, spec: Spec, capabilities: Capabilities) -> None:
         try:
             prepare.check_reach(capabilities.user, spec.directory.parent)
-            await check_directories(spec.target, self._files)
+            await check_host_mounts(spec.target, self._files)
             command = await self._command(spec)
             plan = await asyncio.to_thread(prepare.prepare, spec, capabilities, command)
         except OSError as error:

@@ -20,7 +20,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from vacnet.drivers.base import HangSafeReader
-from vacnet.drivers.host import host_directories
+from vacnet.drivers.host import host_mounts
 from vacnet.drivers.process.layer import Layer, own_copy
 from vacnet.drivers.process.names import UNNAMED, Account, names_layer
 from vacnet.drivers.process.program import MachineView
@@ -56,7 +56,7 @@ async def keeps_home(view: MachineView, account: Account, files: HangSafeReader)
 
 def _is_prepared(view: MachineView, home: Path) -> bool:
     """Return True if the site lets machines write to a home, or has put keys or settings into it."""
-    mounts = host_directories(view.target)
+    mounts = host_mounts(view.target)
     is_writable = any(home.is_relative_to(mount.inside) for mount in mounts if not mount.read_only)
     try:
         return any(map(view.sees, [home] if is_writable else [home / name for name in HOME_SETTINGS]))
@@ -71,7 +71,7 @@ def account_inside(account: Account, home: str) -> Account:
 
 def ordinary_layer(spec: Spec, view: MachineView, account: Account, used: Sequence[str]) -> Layer:
     """Return the layer of every sandbox. `used` are the paths of the machine's program and directory."""
-    mounts = [mount.inside for mount in host_directories(spec.target)]
+    mounts = [mount.inside for mount in host_mounts(spec.target)]
     named = [Path(os.path.normpath(path)) for path in (str(view.state_directory), *mounts, *used) if path]
     named += [Path(os.path.realpath(path)) for path in named]
     layer = names_layer(spec, account) + ssh_layer(spec.directory, view.user)

@@ -28,7 +28,7 @@ from vacnet.disk import write_atomically
 from vacnet.drivers.base import HangSafeReader, payload_variables
 from vacnet.drivers.file_copies import COPIES, with_copies
 from vacnet.drivers.gpus import NONE_VISIBLE
-from vacnet.drivers.host import host_directories, permits
+from vacnet.drivers.host import host_mounts, permits
 from vacnet.drivers.process import limits, processes
 from vacnet.drivers.process.gpus import gpu_access
 from vacnet.drivers.process.layer import Layer
@@ -134,7 +134,7 @@ async def check_mount_points(target: Target, found: Capabilities, files: HangSaf
     Raises:
         UnavailableError: it cannot. The message says what to do.
     """
-    points = [Path(mount.inside) for mount in host_directories(target)] if found.bwrap else []
+    points = [Path(mount.inside) for mount in host_mounts(target)] if found.bwrap else []
     for point in points:
         find = partial(find_unlistable, found.user, point, (found.state_directory, *points))
         await _check_listable(found, point, await files.run(f"{point} in this target's mounts", find))

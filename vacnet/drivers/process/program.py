@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from vacnet.config.model import Target
-from vacnet.drivers.host import host_directories
+from vacnet.drivers.host import host_mounts
 from vacnet.drivers.process.access import may_use
 from vacnet.drivers.process.plan import User
 from vacnet.drivers.process.sandbox import HIDDEN
@@ -87,7 +87,7 @@ class MachineView(msgspec.Struct, frozen=True, dict=True):
             self._check_directory(launch.directory)
         if not launch.command:
             return []
-        name, written = launch.command[0], self.target.command[0]
+        name, written = launch.command[0], self.target.command_line[0]
         what = f"the program {written}"
         folders = [""] if "/" in name else launch.variables.get("PATH", SYSTEM_PATH).split(":")
         paths = [one for folder in folders if (one := Path(launch.directory, folder, name)).is_absolute()]
@@ -147,11 +147,11 @@ class MachineView(msgspec.Struct, frozen=True, dict=True):
                 raise StartFailedError("program.no-permission", text, remedy)
 
     def _hidden_by(self, path: Path) -> Path | None:
-        points = [Path(one.inside) for one in host_directories(self.target)]
+        points = [Path(one.inside) for one in host_mounts(self.target)]
         if not self.sandboxed or any(map(path.is_relative_to, (*points, *map(Path.resolve, points)))):
             return None
         return next(filter(path.is_relative_to, self.hidden), None)
 
     def _on_host(self, path: Path) -> Path:
-        mounts = (one for one in reversed(host_directories(self.target)) if path.is_relative_to(one.inside))
+        mounts = (one for one in reversed(host_mounts(self.target)) if path.is_relative_to(one.inside))
         return next((one.source / path.relative_to(one.inside) for one in mounts), path)

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from vacnet.config.model import Target
-from vacnet.drivers.host import FUSE, host_directories, permits
+from vacnet.drivers.host import FUSE, host_mounts, permits
 from vacnet.drivers.process import processes
 from vacnet.drivers.process.limits import TMP, WRITABLE
 from vacnet.drivers.process.plan import User
@@ -85,7 +85,7 @@ def check_mounts(target: Target, no_sandbox_reason: str) -> None:
     Raises:
         UnavailableError: they are not. The message says why.
     """
-    for mount in host_directories(target):
+    for mount in host_mounts(target):
         is_elsewhere = str(mount.source) != mount.inside
         if no_sandbox_reason and (is_elsewhere or mount.read_only):
             raise UnavailableError(
@@ -94,12 +94,17 @@ def check_mounts(target: Target, no_sandbox_reason: str) -> None:
                 f"sandbox, but {no_sandbox_reason}",
                 f"fix this, or change mounts so that {mount.source} keeps its path and is read-write",
             )
-        if not is_dir(Path(mount.inside)):
+        point, is_directory = Path(mount.inside), is_dir(mount.source)
+        if not exists(point) or is_dir(point) != is_directory:
+            kind, create = (
+                ("directory", "mkdir -p") if is_directory else ("file", "install -D -m 644 /dev/null")
+            )
             raise UnavailableError(
                 "mounts.no-mount-point",
-                f"{mount.source} cannot be mounted at {mount.inside}, because this host has no such "
-                "directory",
-                f"run `mkdir -p {shlex.quote(mount.inside)}`",
+                f"{mount.source} cannot be mounted at {point}, because this host has no such {kind}",
+                "mount it at another path"
+                if exists(point)
+                else f"run `{create} {shlex.quote(mount.inside)}`",
             )
 
 
@@ -155,8 +160,10 @@ def sandbox_arguments(
         if name in WRITABLE or exists(directory / name):
             path = str((directory / name).resolve())
             command += ["--bind" if name in WRITABLE else "--ro-bind", path, path]
-    for mount in host_directories(spec.target):
-        command += ["--ro-bind" if mount.read_only else "--bind", str(mount.source), mount.inside]
+    for mount in host_mounts(spec.target):
+        # Files such as /etc/localtime are often links, over which bwrap cannot mount.
+        point = mount.inside if is_dir(mount.source) else os.path.realpath(mount.inside)
+        command += ["--ro-bind" if mount.read_only else "--bind", str(mount.source), point]
     for path in hidden:
         command += ["--remount-ro", path]
     return [*command, *(("--chdir", start_in) if start_in else ()), "--"]

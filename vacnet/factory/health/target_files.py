@@ -13,7 +13,7 @@ from vacnet.agent.events import WakeOrdered
 from vacnet.api.rules import Rule
 from vacnet.config.model import Model, Target
 from vacnet.drivers.base import HangSafeReader
-from vacnet.drivers.host import check_directories
+from vacnet.drivers.host import check_host_mounts
 from vacnet.drivers.process.program import MachineView
 from vacnet.factory.host import HostMonitor, tick
 from vacnet.fetch.user_data import is_local
@@ -57,7 +57,7 @@ async def _report_missing(agent: Agent, sources: Sources, host: HostMonitor) -> 
 async def _find_missing(target: Target, sources: Sources, files: HangSafeReader) -> Problem | None:
     try:
         with suppress(OSError):  # only a start can tell whether that matters
-            await check_directories(target, files)
+            await check_host_mounts(target, files)
             if has_launch(target):
                 await files.run(f"{target.name}'s program or environment_file", lambda: _check_launch(target))
         if target.user_data and is_local(target.user_data):
@@ -71,7 +71,7 @@ def _check_launch(target: Target) -> None:
     """Raise `ProblemError` for what would fail for any user, with or without a sandbox. May block."""
     launch = read_launch(target)
     # With a variable in it, a path may be different for each machine.
-    is_fixed = not any("$" in path for path in (*target.command[:1], target.working_directory))
+    is_fixed = not any("$" in path for path in (*target.command_line[:1], target.working_directory))
     if target.machine_model is Model.PROCESS and is_fixed:
         MachineView(target, user=None, state_directory=Path(), sandboxed=False).find_command(launch)
 

@@ -161,7 +161,7 @@ class ContentsReader:
 
     def _check_complete(self, files: Mapping[str, File]) -> None:
         needed = [(one.path,) for one in self._sources.places if one.is_needed]
-        for paths in filter(None, (*needed, self._sources.variables)):
+        for paths in (*needed, *self._sources.variables):
             if not any(path in files or path in self._sources.renewed for path in paths):
                 raise UnreadableError("files.missing", f"there is no file {paths[0]}", "create it")
 

@@ -22,7 +22,7 @@ OPTIONS = frozenset(
     {
         *("machine_model", "root_image", "image_sha256", "image_sha512", "user_data", "container_command"),
         *("user_data_options", "user_data_files", "user_data_proxy", "legacy_proxy"),
-        *("command", "environment", "environment_file", "working_directory"),
+        *("command", "entrypoint", "environment", "environment_file", "working_directory", "init"),
         *(
             "mounts",
             "tmp_binds",
@@ -33,7 +33,7 @@ OPTIONS = frozenset(
             "network",
         ),
         *("min_processors", "max_processors", "memory_bytes_per_processor", "disk_gb_per_processor", "gpus"),
-        *("allow_new_privileges", "allow_containers", "process_user", "sandbox"),
+        *("allow_new_privileges", "allow_containers", "process_user", "container_user", "sandbox"),
         *("private_docker", "registry_mirror"),
     }
 )
@@ -61,8 +61,8 @@ class Sources(msgspec.Struct, frozen=True):
     places: tuple[Source, ...]
     renewed: frozenset[str] = frozenset()
     """Credentials, which are renewed while machines run and so do not count."""
-    variables: tuple[str, ...] = ()
-    """Where `environment_file` may be; one of these must exist."""
+    variables: tuple[tuple[str, ...], ...] = ()
+    """For each environment file, where it may be; one of these places must exist."""
     site_files: str = ""
     """The directory `files`. Links are followed only if they stay in it."""
 
@@ -97,11 +97,15 @@ def sources_of(target: Target, site_files: str, credentials: Iterable[str] = ())
     """
     inserted = {key: _path(target, name) for key, name in sorted(target.user_data_files.items())}
     inserted.pop(PROXY_OPTION, None)
-    variables = tuple(map(str, possible_files(target))) if target.environment_file else ()
+    variables = tuple(tuple(map(str, possible_files(target, name))) for name in target.environment_files)
     named = [path for path in named_paths(target) if f"{path}/".startswith(f"{site_files}/")]
     places = (
         *(Source(f"file {key}", path, is_needed=True, is_shared=False) for key, path in inserted.items()),
-        *(Source("variables", path, is_shared=False) for path in variables),
+        *(
+            Source(f"variables {number}" if number else "variables", path, is_shared=False)
+            for number, paths in enumerate(variables)
+            for path in paths
+        ),
         Source("user_data", _path(target, target.user_data), is_needed=True),
         Source("image", _local_image(target), is_needed=True, is_image=True),
         Source("folder", target.files_directory),
