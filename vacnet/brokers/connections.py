@@ -37,6 +37,7 @@ MISTAKES = {
     "queue.forbidden",
     "queue.no-database",
     "queue.no-virtual-host",
+    "queue.unknown-master",
     "queue.bad-file",
     "queue.status",
     "tls.untrusted",
@@ -80,13 +81,16 @@ class Link:
 
     async def open(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Connect; raises `UnavailableError`."""
+        return await self._connect(self.server.host, self.server.port)
+
+    async def _connect(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         loop, reader, server = asyncio.get_running_loop(), _LimitedReader(), self.server
         protocol = asyncio.StreamReaderProtocol(reader)
         try:
             transport, _ = await (
                 loop.create_unix_connection(lambda: protocol, server.socket)
                 if server.socket
-                else loop.create_connection(lambda: protocol, server.host, server.port, ssl=self._tls)
+                else loop.create_connection(lambda: protocol, host, port, ssl=self._tls)
             )
         except (socket.gaierror, UnicodeError) as error:
             raise UnavailableError(
@@ -117,6 +121,12 @@ class Link:
         if self._streams:
             transport = cast("asyncio.Transport", self._streams[1].transport)
             (transport.resume_reading if is_on else transport.pause_reading)()
+
+    def _fail(self, error: Exception) -> None:
+        """Close the socket, and raise the error in whoever reads from it."""
+        if self._streams:
+            self._streams[0].set_exception(error)
+        self.abort()
 
     def abort(self) -> None:
         """Close the socket at once; TLS would wait for the server."""

@@ -86,6 +86,8 @@ class Failover:
         """Yield what the last count leaves out. An address may be secret, so it is named by its position."""
         if self.in_use.problem or self.in_use.server.service is Service.HTTP:
             return
+        if self.in_use.server.sentinels:
+            yield from self._sentinel_problems(with_outages=with_outages)
         used = self._pollers.index(self.in_use) + 1
         for number, poller in enumerate(self._pollers, start=1):
             address = f"address {number} of the queue's url"
@@ -99,6 +101,13 @@ class Failover:
                     "and run a worker with only that address until its queue is empty"
                 )
                 yield Problem("queue.stranded", text, remedy)
+
+    def _sentinel_problems(self, *, with_outages: bool) -> Iterator[Problem]:
+        from vacnet.brokers.redis_sentinel import sentinel_problems  # late: most sites need no client
+
+        for number, problem in sentinel_problems(self.in_use.server, self.ca_file):
+            if with_outages or problem.code in MISTAKES:
+                yield problem.about(f"Sentinel {number} of the queue's url does not name the master")
 
     async def close(self) -> None:
         await asyncio.gather(*(poller.close() for poller in self._pollers))

@@ -13,6 +13,7 @@ from redis import exceptions
 from redis.asyncio.connection import Connection
 
 from vacnet.brokers.connections import WRONG_PASSWORD, Link
+from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
 Command = tuple[str | bytes | float, ...]
@@ -21,6 +22,11 @@ Run = Callable[..., Awaitable[list[Any]]]
 PACKED_COMMANDS_MAX = 2048
 """Each poll repeats the commands of the last one, so a connection keeps this many in their encoded form."""
 
+MASTER_MOVED = Problem(
+    "queue.master-moved",
+    "the server that the Sentinels have named is no longer the master",
+    "see their logs if this persists",
+)
 _REFUSALS = {
     "without any password|no password is set": Problem(
         "queue.no-password-needed",
@@ -49,6 +55,11 @@ _REFUSALS = {
         "queue.protected",
         "the server is in protected mode and refuses connections from other hosts",
         "set a password on the server",
+    ),
+    "No such master": Problem(
+        "queue.unknown-master",
+        "the Sentinel does not know the master in master_name",
+        "use the name that follows `sentinel monitor` in its configuration",
     ),
     "ResponseError": Problem(
         "queue.refused", "the server refused a command", "check that url points directly to Redis"
@@ -97,6 +108,12 @@ class RedisConnection(Connection):
 
     async def _connect(self) -> None:
         self._reader, self._writer = await self.link.open()
+
+    async def on_connect_check_health(self, check_health: bool = True) -> None:  # noqa: FBT001, FBT002
+        await super().on_connect_check_health(check_health)
+        hello: object = self.handshake_metadata
+        if self.link.server.sentinels and isinstance(hello, dict) and hello.get(b"role") == b"replica":
+            raise UnavailableError(MASTER_MOVED)
 
     def abort(self) -> None:
         """Close the connection at once, for good."""

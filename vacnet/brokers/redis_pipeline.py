@@ -18,6 +18,7 @@ from redis import exceptions
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.brokers.connections import MISTAKES, RECONNECT_SECONDS, Link, TooLargeError, explain
 from vacnet.brokers.redis_connection import Command, RedisConnection, first_error, is_busy, refusal
+from vacnet.brokers.redis_sentinel import make_link
 from vacnet.config.queue import Server
 from vacnet.drivers.base import HangSafeReader
 from vacnet.machines.driver import UnavailableError
@@ -48,7 +49,7 @@ class RedisPipeline:
         self._tracks = tracks
         self.generation = 0
         """Goes up whenever the server forgets which keys were read."""
-        self._make_link = partial(Link, server, ca_file)
+        self._make_link = partial(make_link, server, ca_file)
         self._unused_link: Link | None = None
         """That of a failed attempt. Reading the certificates for each retry would be costly."""
         self._link_made_at = 0.0
@@ -109,6 +110,9 @@ class RedisPipeline:
         role = hello.get(b"role") if isinstance(hello, dict) else None
         if role == b"master":
             return False
+        if isinstance(hello, dict) and hello.get(b"mode") == b"sentinel":
+            remedy = "begin url with sentinel://, and set master_name"
+            raise UnavailableError("queue.is-sentinel", "the server is a Sentinel, which has no jobs", remedy)
         match await self._ask_if_allowed("ROLE"):
             case [b"slave" | b"replica", _host, _port, b"connected", *_]:
                 return True
@@ -241,12 +245,7 @@ _shared: WeakValueDictionary[tuple[object, ...], RedisPipeline] = WeakValueDicti
 
 def shared_pipeline(server: Server, ca_file: str, *, tracks: bool = True) -> RedisPipeline:
     """Return the pipeline of all queues that log in to this server in the same way."""
-    tls = (
-        server.has_tls,
-        ca_file,
-        frozenset(one for one in server.options.items() if one[0].startswith("ssl_")),
-    )
-    key = server.host, server.port, server.socket, server.user, server.password, tls, tracks
+    key = server.login, ca_file, tracks
     return _shared.get(key) or _shared.setdefault(key, RedisPipeline(server, ca_file, tracks=tracks))
 
 

@@ -36,7 +36,7 @@ class SummaryReader(ABC, Generic[T]):
     @classmethod
     def shared(cls, server: Server, prefix: str) -> Self:
         """Return the reader of all targets that see the same keys. Call this in the event loop's thread."""
-        key = cls, server.host, server.port, server.socket, server.user, server.database, prefix
+        key = cls, server.login, server.database, prefix
         return cast("Self", _shared.setdefault(key, cls(prefix)))
 
     async def read(self, run: Run, max_age_seconds: float = 0.0) -> T | None:

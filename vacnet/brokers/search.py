@@ -11,11 +11,12 @@ from msgspec.structs import replace
 from redis.exceptions import ResponseError
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
-from vacnet.brokers.connections import Link, explain
+from vacnet.brokers.connections import explain
 from vacnet.brokers.counts import QueueName
 from vacnet.brokers.rabbitmq import RabbitClient
 from vacnet.brokers.redis_connection import RedisConnection
 from vacnet.brokers.redis_layouts import LAYOUTS
+from vacnet.brokers.redis_sentinel import make_link
 from vacnet.config.queue import NAME_BYTES_MAX, USUAL_NAMES, Queue, Server, Service
 from vacnet.drivers.base import HangSafeReader
 from vacnet.machines.driver import UnavailableError
@@ -55,7 +56,7 @@ async def _search_rabbitmq(
 async def _search_redis(
     queue: Queue, server: Server, ca_file: str, known: Collection[Queue]
 ) -> set[QueueName]:
-    link = await HangSafeReader().run(_CERTIFICATES, partial(Link, server, ca_file))
+    link = await HangSafeReader().run(_CERTIFICATES, partial(make_link, server, ca_file))
     redis = RedisConnection(link, int(server.database))
     layout = LAYOUTS[queue.kind](queue, server, redis.run)
     usual = LAYOUTS[queue.kind](replace(queue, name=USUAL_NAMES), server, redis.run).lists()

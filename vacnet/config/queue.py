@@ -6,7 +6,7 @@ Any text in the table may come from a secret variable, so messages quote none.
 import enum
 import re
 from collections.abc import Mapping
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -44,11 +44,19 @@ class Service(enum.StrEnum):
     HTTP = "http"
 
 
+_SENTINEL_KEYS = ("master_name", "sentinel_user", "sentinel_password", "sentinel_tls")
+"""All kinds on Redis have them."""
+
+
 class _Rules(msgspec.Struct, frozen=True):
     services: tuple[Service, ...] = (Service.REDIS,)
     keys: tuple[str, ...] = ("name", "prefix")
-    """Besides `kind` and `url`."""
+    """Besides `kind`, `url` and those for Sentinel."""
     usual_name: str = ""
+
+    @property
+    def all_keys(self) -> tuple[str, ...]:
+        return ("kind", "url", *self.keys, *(_SENTINEL_KEYS if Service.REDIS in self.services else ()))
 
 
 _BOTH = (Service.REDIS, Service.AMQP), ("name", "prefix", "management_url")
@@ -74,6 +82,12 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
     name: tuple[str, ...] = ()
     prefix: str = ""
     """What the keys in Redis begin with, if the application has changed that."""
+    master_name: str = ""
+    """The name by which the Sentinels in `url` know the master."""
+    sentinel_user: str = ""
+    sentinel_password: str = ""
+    sentinel_tls: bool = False
+    """How to reach the Sentinels themselves. As in Celery, the login and TLS in `url` are the master's."""
     management_url: str = ""
     """RabbitMQ's HTTP API, which alone knows what workers hold and have taken."""
     waiting: str = ""
@@ -114,7 +128,32 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
         """Parse `url`, which may list alternatives with semicolons, as in Celery; raises `RefusedError`."""
         if self.kind is QueueKind.POSTGRESQL:
             return (_postgresql_server(self.url),)
-        return _parse_servers("url", self.url, _RULES[self.kind].services)
+        servers = _parse_servers("url", self.url, _RULES[self.kind].services)
+        if any(_scheme(one.url) == _SENTINEL for one in servers):
+            return (self._master(servers),)
+        if key := next((key for key in _SENTINEL_KEYS if getattr(self, key)), None):
+            raise RefusedError(f"{key} needs a url that begins with sentinel://")
+        return servers
+
+    def _master(self, listed: tuple["Server", ...]) -> "Server":
+        """Return the one server behind the Sentinels. As in Celery, the first address says how to log in."""
+        if any(_scheme(one.url) != _SENTINEL for one in listed):
+            raise RefusedError("if one address in url begins with sentinel://, all must")
+        if not self.master_name:
+            raise RefusedError(
+                "sentinel:// needs master_name, the name by which the Sentinels know the master"
+            )
+        keys = {key: getattr(self, key) for key in _SENTINEL_KEYS}
+        addresses = tuple((one.host, one.port) for one in listed)
+        # What is appended to a variable ends up in the last address.
+        tls = {key: value for one in reversed(listed) for key, value in one.tls_options}
+        return replace(
+            listed[0],
+            url=f"{self.url}#{urlencode(keys)}",
+            has_tls=bool(tls),
+            options=tls,
+            sentinels=Sentinels(addresses, *keys.values()),
+        )
 
     @property
     def is_on_rabbitmq(self) -> bool:
@@ -128,12 +167,13 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
         return apis[brokers.index(broker)] if len(apis) > 1 else apis[0]
 
     def without_secrets(self) -> "Queue":
-        """Hide the token, and the credentials and query values of addresses."""
+        """Hide the token, the Sentinels' password, and the credentials and query values of addresses."""
         url, management_url = (
             re.sub(r"([?&][^=&]*=)[^&]+", rf"\1{_HIDDEN}", _without_credentials(text))
             for text in (self.url, self.management_url)
         )
-        return replace(self, url=url, management_url=management_url, token=self.token and _HIDDEN)
+        hidden = {"token": self.token and _HIDDEN, "sentinel_password": self.sentinel_password and _HIDDEN}
+        return replace(self, url=url, management_url=management_url, **hidden)
 
     def secrets(self) -> set[str]:
         """Return the passwords and the token that are written in the table itself."""
@@ -143,7 +183,8 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
             for form in (r"://[^:/@]*:(.*)@", r"[?&]\w*(?:password|token|key|secret)=([^&]*)")
             for one in re.findall(form, url)
         ]
-        written = {one for one in (*found, self.token) if not re.fullmatch(r"|\$\w+|\$\{\w+\}", one)}
+        found += (self.token, self.sentinel_password)
+        written = {one for one in found if not re.fullmatch(r"|\$\w+|\$\{\w+\}", one)}
         return written | set(map(unquote, written))
 
 
@@ -157,9 +198,11 @@ def _without_credentials(url: str) -> str:
 # --- addresses --------------------------------------------------------------------------------------
 
 _SOCKETS = ("unix", "redis+socket", "valkey+socket")
+_SENTINEL = "sentinel"
 _SCHEMES = {
     **dict.fromkeys(("redis", "valkey", *_SOCKETS), (Service.REDIS, 6379, False)),
     **dict.fromkeys(("rediss", "valkeys"), (Service.REDIS, 6379, True)),
+    _SENTINEL: (Service.REDIS, 26379, False),
     **dict.fromkeys(("amqp", "pyamqp", "librabbitmq"), (Service.AMQP, 5672, False)),
     "amqps": (Service.AMQP, 5671, True),
     "http": (Service.HTTP, 80, False),
@@ -168,10 +211,21 @@ _SCHEMES = {
 """The service, its usual port, and whether it has TLS."""
 
 
+class Sentinels(msgspec.Struct, frozen=True):
+    """The servers that know where a master is."""
+
+    addresses: tuple[tuple[str, int], ...]
+    master_name: str
+    user: str
+    password: str
+    has_tls: bool
+
+
 class Server(msgspec.Struct, frozen=True, kw_only=True):
     """A parsed address."""
 
     url: str
+    """Tells it from all others, so for a master it also has the keys for Sentinel."""
     service: Service
     has_tls: bool
     host: str
@@ -183,6 +237,22 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
     database: str
     """The number of a database in Redis, or a virtual host of RabbitMQ."""
     options: Mapping[str, str]
+    sentinels: Sentinels | None = None
+    """If there are any, they replace host and port."""
+
+    @property
+    def tls_options(self) -> frozenset[tuple[str, str]]:
+        return frozenset(one for one in self.options.items() if one[0].startswith("ssl_"))
+
+    @property
+    def login(self) -> tuple[object, ...]:
+        """Is equal for addresses that can share a connection, whatever their databases."""
+        place = self.sentinels or self.socket or (self.host, self.port)
+        return place, self.user, self.password, self.has_tls, self.tls_options
+
+
+def _scheme(url: str) -> str:
+    return url.partition("://")[0].lower() if "://" in url else ""
 
 
 def _parse_servers(key: str, urls: str, services: tuple[Service, ...]) -> tuple[Server, ...]:
@@ -209,7 +279,7 @@ def _postgresql_server(url: str) -> Server:
 
 def parse_server(key: str, url: str, services: tuple[Service, ...]) -> Server:
     """Parse an address as the workers' libraries do; raises `RefusedError`."""
-    scheme = url.partition("://")[0].lower() if "://" in url else ""
+    scheme = _scheme(url)
     if scheme not in _SCHEMES or _SCHEMES[scheme][0] not in services:
         *others, last = (f"{service}{tls}://" for service in services for tls in ("", "s"))
         raise RefusedError(f"{key} must begin with {', '.join(others)} or {last}")
@@ -247,7 +317,11 @@ def parse_server(key: str, url: str, services: tuple[Service, ...]) -> Server:
 
 _KIND = values.choice(QueueKind)
 _TEXT = values.line()
-_QUERY = values.lines(16_384)
+_CHECKS = {
+    "query": values.lines(16_384),
+    "sentinel_tls": values.accept("true or false", lambda value: isinstance(value, bool)),
+}
+"""For the keys that are not one line of text."""
 
 
 def _convert(table: object) -> Queue | None:
@@ -261,11 +335,11 @@ def _convert(table: object) -> Queue | None:
         raise RefusedPartError("item", table["kind"], _KIND.expected)
     kind = QueueKind(table["kind"])
     rules = _RULES[kind]
-    known = ("kind", "url", *rules.keys)
+    known = rules.all_keys
     for key, value in table.items():
         if key not in known:
             raise RefusedPartError("name", key, f"a key of the kind {kind} ({', '.join(known)})")
-        check = _QUERY if key == "query" else _TEXT
+        check = _CHECKS.get(key, _TEXT)
         if not all(map(check.accepts, value if key == "name" and isinstance(value, list) else [value])):
             raise RefusedPartError("value", key, check.expected)
     name = table.get("name", rules.usual_name or [])

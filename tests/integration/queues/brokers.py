@@ -25,7 +25,7 @@ def make_certificate(directory: Path) -> tuple[Path, Path]:
     return certificate, key
 
 
-class _Broker:
+class Broker:
     """Listens on `port`, and with TLS on `tls_port`. It keeps its jobs from `stop` to `start`."""
 
     def __init__(self, site: Site) -> None:
@@ -55,7 +55,7 @@ class _Broker:
         self.process.wait()
 
 
-class Redis(_Broker):
+class Redis(Broker):
     def __init__(self, site: Site, *options: str, program: str | Path = "redis-server", host="127.0.0.1"):
         super().__init__(site)
         self.url = f"redis://:{PASSWORD}@{host}:{self.port}"
@@ -80,7 +80,7 @@ class Redis(_Broker):
         self.start()
 
 
-class RabbitMq(_Broker):
+class RabbitMq(Broker):
     def __init__(self, site: Site, *, has_management=False, host="127.0.0.1") -> None:
         super().__init__(site)
         web, names, nodes = self._more_ports

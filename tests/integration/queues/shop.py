@@ -12,8 +12,10 @@ FACTORIES = 3
 class Shop:
     """The target `shop`. `options` are further lines of it; without an `image`, its workers are processes."""
 
-    def __init__(self, site: Site, app: Application, options: str = "", image: str = "") -> None:
+    def __init__(self, site: Site, app: Application, options: str = "", image: str = "", **keys: str) -> None:
+        """`keys` are further ones of its `queue`."""
         self.site, self.app = site, app
+        queue = {"kind": app.kind, "url": "${BROKER_URL}", "name": app.queue} | keys
         variables = site.directory / "shop.env"
         variables.write_text("".join(f"{name}={value}\n" for name, value in app.environment.items()))
         variables.chmod(0o600)
@@ -23,7 +25,7 @@ class Shop:
             target_share = 1
             {f'root_image = "docker://{image}"' if image else command}
             environment_file = "{variables}"
-            queue = {{ kind = "{app.kind}", url = "${{BROKER_URL}}", name = "{app.queue}" }}
+            queue = {{ {", ".join(f'{key} = "{value}"' for key, value in queue.items())} }}
             mounts = ["{app.directory}"]
             {options}
         """

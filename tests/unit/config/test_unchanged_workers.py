@@ -9,7 +9,7 @@ from tests.builders import make_settings
 from tests.unit.config import test_pipe
 from tests.unit.config.test_settings import SPACE, read
 from vacnet.config.model import Model, Proof
-from vacnet.config.queue import QUEUE, Service
+from vacnet.config.queue import QUEUE, Sentinels, Service
 from vacnet.config.show import effective
 
 COMMAND = "command = 'worker'\n"
@@ -85,6 +85,10 @@ BAD_VALUES = {
     "key of another kind": "queue = { kind = 'rq', url = 'redis://broker', token = 'hunter2' }",
     "other broker": "queue = { kind = 'rq', url = 'amqp://:hunter2@broker' }",
     "slash in password": "queue = { kind = 'rq', url = 'redis://:12/hunter2@broker' }",
+    "no master": "queue = { kind = 'rq', url = 'sentinel://:hunter2@a' }",
+    "no sentinel": "queue = { kind = 'rq', url = 'redis://:hunter2@a', master_name = 'main' }",
+    "not all sentinels": "queue = { kind = 'rq', url = 'sentinel://a;redis://b', master_name = 'main' }",
+    "tls as text": "queue = { kind = 'rq', url = 'sentinel://a', master_name = 'm', sentinel_tls = 'no' }",
     "database by name": "queue = { kind = 'rq', url = 'redis://broker/hunter2' }",
     "blank check": "worker_health_command = ' '",
     "check in two lines": "worker_health_command = ['CMD-SHELL', 'ping', 'hunter2']",
@@ -160,6 +164,13 @@ def test_an_address_gives_its_parts_decoded_and_the_usual_port():
     assert second.port == 6379
 
 
+def test_sentinels_are_one_server_with_the_login_and_database_of_the_first_address():
+    url = "sentinel://me:one@a/2;sentinel://b:5000/3"
+    (master,) = QUEUE({"kind": "celery", "url": url, "master_name": "main"}).servers()
+    assert (master.user, master.password, master.database) == ("me", "one", "2")
+    assert master.sentinels == Sentinels((("a", 26379), ("b", 5000)), "main", "", "", has_tls=False)
+
+
 def test_names_come_from_variables_lists_and_commas_each_once():
     queue = QUEUE({"kind": "rq", "url": "${URL}", "name": ["high", "${MORE}"]})
     assert queue.expanded({"URL": "redis://broker", "MORE": "low, high,"}).names() == ("high", "low")
@@ -177,6 +188,7 @@ def test_an_empty_table_undoes_the_queue_of_defaults():
             {"one;two", "x%21", "x!"},
         ),
         ({"url": "unix:///run/redis?db=1&password=one"}, {"one"}),
+        ({"url": "sentinel://:one@a", "master_name": "main", "sentinel_password": "two"}, {"one", "two"}),
         ({"url": "redis://:${PASSWORD}@broker"}, set()),
     ],
 )
@@ -267,6 +279,7 @@ WITH_SECRET = {
     "password": "queue = { kind = 'celery', url = 'amqp://me:SECRET@a;amqp://me:SECRET@b' }",
     "management": "queue = { kind = 'celery', url = 'amqp://a', management_url = 'http://me:SECRET@a' }",
     "query": "queue = { kind = 'rq', url = 'unix:///run/redis?password=a@SECRET' }",
+    "sentinel": "queue = { kind = 'rq', url = '${URL}', master_name = 'm', sentinel_password = 'SECRET' }",
     "token": "queue = { kind = 'http', url = 'https://a', token = 'SECRET' }",
 }
 

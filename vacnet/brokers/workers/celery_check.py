@@ -10,8 +10,8 @@ from functools import partial
 from redis.exceptions import NoPermissionError, RedisError, ResponseError
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
-from vacnet.brokers.connections import Link
 from vacnet.brokers.redis_connection import RedisConnection, is_busy
+from vacnet.brokers.redis_sentinel import make_link
 from vacnet.brokers.workers.celery import is_not_json, subscribe
 from vacnet.brokers.workers.subscription import Subscription
 from vacnet.config.queue import Queue, Server
@@ -67,7 +67,7 @@ async def _listen(subscription: Subscription, queue: Queue, server: Server, ca_f
 
 async def _has_workers(queue: Queue, server: Server, ca_file: str) -> bool:
     """Each worker binds a queue for remote control, and removes that when it exits."""
-    link = await HangSafeReader().run("the queue's certificates", partial(Link, server, ca_file))
+    link = await HangSafeReader().run("the queue's certificates", partial(make_link, server, ca_file))
     redis = RedisConnection(link, int(server.database))
     try:
         return await redis.run(("EXISTS", f"{queue.prefix}_kombu.binding.celery.pidbox")) == [1]

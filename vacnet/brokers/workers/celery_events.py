@@ -67,7 +67,9 @@ class _Label(msgspec.Struct):
 
 
 def channels(queue: Queue, server: Server, *events: str) -> list[str]:
-    return [f"{queue.prefix}/{int(server.database)}.celeryev/{event}" for event in events]
+    # With Sentinel, kombu before 5.4 does not fill in the number of the database.
+    databases = (int(server.database), "{db}") if server.sentinels else (int(server.database),)
+    return [f"{queue.prefix}/{database}.celeryev/{event}" for database in databases for event in events]
 
 
 def _parse(message: bytes, senders: Collection[str]) -> Iterable[_TaskEvent]:
@@ -96,7 +98,8 @@ class TaskResults:
             return []
         try:
             async with asyncio.timeout(TIMEOUT_SECONDS / 2):
-                return await self._subscription.fetch()
+                # With `sentinel_fanout_compat`, each message comes on two channels.
+                return list(dict.fromkeys(await self._subscription.fetch()))
         except Exception as error:  # noqa: BLE001 (libraries raise anything if a server answers nonsense)
             self._subscription.close()
             if isinstance(error, ResponseError):  # the server may log each refusal

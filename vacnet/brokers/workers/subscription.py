@@ -14,6 +14,7 @@ from functools import partial
 
 from vacnet.brokers.connections import BYTES_MAX, RECONNECT_SECONDS, Link
 from vacnet.brokers.redis_connection import RedisConnection
+from vacnet.brokers.redis_sentinel import make_link
 from vacnet.config.queue import Server
 from vacnet.drivers.base import HangSafeReader
 
@@ -64,7 +65,7 @@ class Subscription:
         self, server: Server, ca_file: str, channels: Sequence[str], *, samples: bool = False
     ) -> None:
         """With `samples`, too many messages are no error: `fetch` then returns only the first ones."""
-        self._make_link = partial(Link, server, ca_file)
+        self._make_link = partial(make_link, server, ca_file)
         self._files = HangSafeReader()
         self._channels, self._samples = channels, samples
         self._current: _Subscribed | None = None
