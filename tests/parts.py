@@ -22,7 +22,7 @@ PARTS = (
     Part("unit", 3, (".",)),
     Part("simulation", 2, ("tests/simulation",)),
     Part("factories", 4, ("tests/integration",)),
-    Part("workers", 4, _integration("as_is", "examples", "programs", "queues")),
+    Part("workers", 4, _integration("as_is", "compose", "examples", "programs", "queues")),
     Part("sites", 3, _integration("ci_runner", "demo", "deploy", "hosts", "pages", "storms")),
     Part("containers", 2, _integration("apptainer", "docker", "faults", "private")),
     Part("testbed", 1, _integration("testbed")),

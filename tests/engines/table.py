@@ -13,6 +13,7 @@ from tests.engines.act import installed_act, probe_act
 from tests.engines.apptainer import PACKAGES as APPTAINER_PACKAGES
 from tests.engines.apptainer import installed_apptainer, probe_apptainer
 from tests.engines.cloud_init import private_cloud_init, probe_cloud_init
+from tests.engines.compose import installed_compose, probe_compose
 from tests.engines.dockerd import private_docker
 from tests.engines.gitea import installed_gitea, probe_gitea
 from tests.engines.htcondor import probe_htcondor, unpacked_htcondor
@@ -93,6 +94,13 @@ ENGINES: Mapping[str, Engine] = {
             probe=probe_cloud_init,
             packages=("iproute2", "genisoimage"),
             start=private_cloud_init,
+        ),
+        Engine(
+            name="compose",
+            probe=probe_compose,
+            packages=("iproute2",),
+            start=installed_compose,
+            on_demand=True,
         ),
         Engine(name="curl", probe=probe_curl, packages=("curl",)),
         Engine(

@@ -19,6 +19,7 @@ from vacnet.cli import accounting, config, gossip, key, logs, pipe, target_logs
 from vacnet.cli import health as cli_health
 from vacnet.cli import peers as cli_peers
 from vacnet.cli.checks import support
+from vacnet.cli.config import imported
 from vacnet.cli.hosts import drain
 from vacnet.cli.push import report as push_report
 from vacnet.config import file_problems, show
@@ -44,7 +45,7 @@ SOURCES = (
     drain,
     cli_peers,
     config.init,
-    config.import_vac,
+    imported,
     config.check,
     config.show,
     push_report,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
 
 from docker import APIClient
@@ -41,17 +42,21 @@ def start_engine(site: Site) -> str:
         "CMD celery -A celery_app worker --concurrency 1",
     ]
     with APIClient(address) as api:
-        api.import_image_from_data(_files(), *IMAGE.split(":"), changes=dockerfile)
+        api.import_image_from_data(
+            files(more=[("app", Path(__file__).with_name("apps"))]), *IMAGE.split(":"), changes=dockerfile
+        )
     return address
 
 
-def _files() -> bytes:
-    """Pack the workers' environment with the Python of this host, because no registry can be reached."""
+def files(of_host: Iterable[Path] = (), more: Iterable[tuple[str, Path]] = ()) -> bytes:
+    """Pack the workers' environment with the Python of this host, because no registry can be reached.
+
+    `of_host` keep their paths in the image, and each of `more` has its path there.
+    """
     python = (WORKERS / "bin/python").resolve()
     library = Path("/usr/lib") / python.name
     linked = subprocess.check_output(["ldd", python, *library.glob("lib-dynload/*.so")], encoding="utf-8")
-    paths = {WORKERS, library, python, Path("/usr/share/zoneinfo/UTC")}
+    paths = {WORKERS, library, python, Path("/usr/share/zoneinfo/UTC"), *of_host}
     paths |= set(map(Path, re.findall(r"(/\S+) \(0x", linked)))
-    files = [(str(path).lstrip("/"), path) for path in paths]
-    files += [("app", Path(__file__).with_name("apps")), ("bin/sh", BUSYBOX)]
-    return pack(TINY_FOLDERS, {}, files, keep=lambda name: not _UNUSED.search(name))
+    named = [*((str(path).lstrip("/"), path) for path in paths), *more, ("bin/sh", BUSYBOX)]
+    return pack(TINY_FOLDERS, {}, named, keep=lambda name: not _UNUSED.search(name))

@@ -1,15 +1,13 @@
-"""`vacnet config import`: converts the files of Vac 3 or Vcycle."""
+"""`vacnet config import` without `--service`: converts the files of Vac 3 or Vcycle."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING
 
-import msgspec
-from cyclopts import Parameter
-
+from vacnet.cli.config.imported import SettingsImported
 from vacnet.cli.config.init import KEY_NAME, config_flag, make_directories
 from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, edit
 from vacnet.cli.output import print_json, print_message
@@ -20,7 +18,7 @@ from vacnet.config.toml import SourceFile
 from vacnet.console import model
 from vacnet.exits import Exit
 from vacnet.host.load_config import PEERS_NAME, shell_path
-from vacnet.host.settings import CONFIG_DIRECTORY, MAIN_FILE, RunOptions, find, host_defaults
+from vacnet.host.settings import MAIN_FILE, RunOptions, find, host_defaults
 from vacnet.paths import exists, is_dir
 from vacnet.quantities import plural
 
@@ -28,45 +26,7 @@ if TYPE_CHECKING:
     from vacnet.config.vac.convert import ConvertedSettings
 
 
-class SettingsImported(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of `vacnet config import`."""
-
-    schema: int = 1
-    good: bool
-    """Whether a factory would accept the settings that were written."""
-    files: tuple[str, ...]
-    """The files that were written."""
-    sources: tuple[str, ...]
-    """The files that were read, in order of precedence, lowest first."""
-    problems: tuple[FileProblem, ...]
-    """The settings that were skipped, with their place in Vac's files, then errors in the new files."""
-
-
-def import_vac(
-    *paths: Path,
-    to: Annotated[Path, Parameter(name=("--to", "--config"))] = CONFIG_DIRECTORY,
-    force: bool = False,
-    space: str = "",
-    as_json: Annotated[bool, Parameter(name="--json")] = False,
-) -> int:
-    """Convert the configuration of Vac 3 or Vcycle to vacnet's settings and peers file.
-
-    The command lists each setting that has no equivalent in vacnet, with its file
-    and line and what to do instead. The exit code is 78 if you have to correct
-    something by hand.
-
-    For Vcycle, the command fetches the list of flavors from the cloud that has the
-    same name in clouds.yaml as Vcycle's space.
-
-    Example: vacnet config import /etc/vac.conf /etc/vac.d
-
-    Args:
-        paths: Files or directories to convert. For X.conf, X.d is also read; default: /etc/vac.conf.
-        to: Directory for vacnet.toml and peers.toml; default: /etc/vacnet.
-        force: Replace vacnet.toml and peers.toml if they exist.
-        space: Which of Vcycle's spaces to import, if there are several. Each space needs its own factory.
-        as_json: Print the result as JSON, with a `schema` version number.
-    """
+def import_vac(paths: tuple[Path, ...], to: Path, *, force: bool, space: str, as_json: bool) -> int:
     given = paths or (Path("/etc/vac.conf"),)
     sources = tuple(SourceFile(str(path), path.read_bytes()) for path in _vac_files(given))
     converted = _convert(sources, space)

@@ -18,16 +18,17 @@ from vacnet.problems import Problem
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
 
-NO_NETWORK = "docker.no-network"
+_BUILT_IN = frozenset({"", "host", "none"})
+"""Podman has these too, but does not list them."""
 
 
 async def check_network(client: DockerClient, target: Target) -> None:
     """Raise `UnavailableError` if the network is missing. That is this host's fault, and not the target's."""
     name = target.docker_network
-    if name and await _is_missing(client, lambda api: api.inspect_network(name)):
+    if name not in _BUILT_IN and await _is_missing(client, lambda api: api.inspect_network(name)):
         text = f"the engine on this host has no network {name}"
         remedy = "create it, for example with `docker compose up`, or run this target only on other hosts"
-        raise UnavailableError(NO_NETWORK, text, remedy)
+        raise UnavailableError("docker.no-network", text, remedy)
 
 
 async def find_missing_objects(settings: DockerSettings, target: Target) -> list[tuple[str, Problem]]:

@@ -1,0 +1,313 @@
+"""`vacnet config import --service` on the JSON that Compose writes. Compose itself is not run here."""
+
+import json
+import stat
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests import wording
+from vacnet.config.compose.draft import Draft
+from vacnet.config.compose.project import Project
+from vacnet.config.other_readers import find_differences
+from vacnet.config.variables import parse_variables
+from vacnet.exits import Exit
+from vacnet.host.load_config import load_config
+from vacnet.machines.environment import read_launch, read_variables
+
+REDIS = {"image": "redis", "networks": {"default": None}}
+PUBLISHED = REDIS | {"ports": [{"target": 6379, "published": "16379", "protocol": "tcp"}]}
+OUTSIDE = "redis://:hunter2@redis.example.org"
+
+
+class Importer:
+    def __init__(self, vacnet, home):
+        self.vacnet, self.etc, self.file = vacnet, home / "etc", home / "project.json"
+        vacnet("config", "init", "--config", self.etc, "--space", "test.example")
+
+    def write(self, worker, redis=REDIS, **top):
+        services = {"worker": {"image": "shop:1", "command": None, **worker}, "redis": redis}
+        self.file.write_text(json.dumps({"name": "shop", "services": services, **top}))
+
+    def run(self, *flags, service="worker"):
+        return self.vacnet("config", "import", self.file, "--to", self.etc, "--service", service, *flags)
+
+    def __call__(self, worker, **more):
+        """Import a service, and return its target."""
+        self.write(worker, **more)
+        self.done = self.run("--json")
+        self.notes = json.loads(self.done.stdout)["problems"]
+        self.text = (self.etc / "conf.d/worker.toml").read_text()
+        loaded = load_config(self.etc)
+        assert loaded.settings, loaded.problems
+        return loaded.settings.targets[0]
+
+    def keys(self, code):
+        return [note["key"].removeprefix("services.worker.") for note in self.notes if note["code"] == code]
+
+    def files(self):
+        return {file.name: file.read_bytes() for file in (self.etc / "conf.d").iterdir()}
+
+
+@pytest.fixture
+def imported(vacnet, tmp_path):
+    return Importer(vacnet, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("keys", "fields"),
+    [
+        ({"entrypoint": ["/a", "b c"], "command": ["d"]}, {"command_line": ("/a", "b c", "d")}),
+        ({"entrypoint": [], "command": ["d"]}, {"entrypoint": ()}),
+        ({"user": "1:2", "init": True}, {"container_user": "1:2", "init": True}),
+        (
+            {"working_dir": "/app", "stop_signal": "SIGINT"},
+            {"working_directory": "/app", "stop_signal": "SIGINT"},
+        ),
+        ({"stop_grace_period": "1m30.5s"}, {"grace_seconds": 91}),
+        ({"image": None, "build": {"context": "/a"}}, {"root_image": "docker://shop-worker"}),
+        (
+            {"cpus": 1.5, "mem_limit": "3221225472"},
+            {"min_processors": 2, "memory_bytes_per_processor": 3 << 29},
+        ),
+        ({"deploy": {"replicas": 3}}, {"min_machines_running": 3, "is_long_running": True}),
+        ({"gpus": [{"count": 2}]}, {"gpus": 2}),
+        ({"network_mode": "host"}, {"docker_network": "host"}),
+        ({"networks": {"default": None}}, {"docker_network": "shop_default"}),
+        (
+            {"tmpfs": ["/run:size=1m"], "volumes": [{"type": "volume", "target": "/a/"}]},
+            {"tmp_binds": ("/a", "/run")},
+        ),
+        ({"security_opt": ["no-new-privileges:true"]}, {"allow_new_privileges": False}),
+        (
+            {"healthcheck": {"test": ["CMD-SHELL", "echo $$$$"], "interval": "5s", "start_period": "2m0s"}},
+            {
+                "worker_health_command": ("/bin/sh", "-c", "echo $$$$"),
+                "worker_health_seconds": 5,
+                "fizzle_seconds": 120,
+            },
+        ),
+    ],
+)
+def test_a_key_is_carried_over(imported, keys, fields):
+    target = imported(keys)
+    assert {field: getattr(target, field) for field in fields} == fields
+    assert (imported.keys("compose.not-carried"), imported.done.returncode) == ([], Exit.OK)
+
+
+def test_volumes_and_secrets_become_mounts_under_the_engines_names(imported):
+    volumes = [
+        {
+            "type": "bind",
+            "source": "/srv/a.py",
+            "target": "/a.py",
+            "read_only": True,
+            "bind": {"selinux": "Z"},
+        },
+        {"type": "volume", "source": "media", "target": "/media/", "volume": {}},
+    ]
+    top = {"volumes": {"media": {"name": "theirs"}}, "secrets": {"key": {"file": "/srv/key"}}}
+    target = imported({"volumes": volumes, "secrets": [{"source": "key"}]}, **top)
+    assert target.mounts == ("/srv/a.py:/a.py:ro,z", "theirs:/media", "/srv/key:/run/secrets/key:ro")
+    assert len(imported.keys("compose.this-host-only")) == 2
+
+
+@pytest.mark.parametrize(
+    ("keys", "named", "blocks"),
+    [
+        ({"restart": "always", "ports": [{"target": 80}], "x-a": 1}, ["restart", "ports", "x-a"], False),
+        ({"deploy": {"replicas": 1, "update_config": {"order": "a"}}}, ["deploy.update_config"], False),
+        ({"healthcheck": {"test": ["CMD", "true"], "retries": 5}}, ["healthcheck.retries"], False),
+        ({"networks": {"default": {"aliases": ["a"]}}}, ["networks.default.aliases"], False),
+        ({"environment": {"FROM_SHELL": None}}, ["environment.FROM_SHELL"], False),
+        ({"privileged": True}, ["privileged"], True),
+        ({"of_the_future": {"restart": 1}}, ["of_the_future"], True),
+        ({"network_mode": "service:redis"}, ["network_mode"], True),
+        (
+            {"networks": {"a": None, "default": None}, "depends_on": {"redis": {"a": 1}}},
+            ["networks.a", "depends_on"],
+            True,
+        ),
+        ({"environment": {"A:B": "c"}}, ["environment.A:B"], True),
+        ({"stop_signal": "SIGKILL"}, ["stop_signal"], True),
+        ({"entrypoint": []}, ["entrypoint"], True),
+        ({"configs": [{"source": "inline"}]}, ["configs.0"], True),
+        ({"volumes": [{"type": "bind", "source": "/a:b", "target": "/b"}]}, ["volumes.0"], True),
+        (
+            {"volumes": [{"type": "volume", "source": "aa", "target": "/a", "volume": {"subpath": "b"}}]},
+            ["volumes.0"],
+            True,
+        ),
+    ],
+)
+def test_each_other_key_is_named_and_one_that_may_be_essential_holds_the_target(
+    imported, keys, named, blocks
+):
+    target = imported(keys)
+    assert imported.keys("compose.not-carried") == named
+    assert (target.target_share, imported.done.returncode) == (
+        (0, Exit.BAD_SETTINGS) if blocks else (1, Exit.OK)
+    )
+    assert all(note["remedy"] for note in imported.notes)
+
+
+def test_the_socket_of_an_engine_is_commented_out(imported):
+    socket = "/var/run/docker.sock"
+    target = imported({"volumes": [{"type": "bind", "source": socket, "target": socket}]})
+    assert (target.mounts, target.target_share) == ((), 0)
+    assert f'# "{socket}:{socket}",' in imported.text
+
+
+def test_secrets_stand_only_in_the_environment_file_and_reach_the_worker(imported):
+    command = ["sh", "-c", "run --key=hunter2-key '$$A' amqp://a:hunter2@b"]
+    target = imported({"command": command, "environment": {"API_KEY": "hunter2-key"}})
+    assert read_launch(target).command == ("sh", "-c", "run --key=hunter2-key '$A' amqp://a:hunter2@b")
+    assert "hunter2" not in imported.text + imported.done.stdout + imported.done.stderr
+    assert {stat.S_IMODE(file.stat().st_mode) for file in (imported.etc / "conf.d").iterdir()} == {0o600}
+
+
+@given(st.text(st.sampled_from("a$'\"\\\n\r\t #{}=é\u2018\x1a\ufeff")))
+def test_any_value_survives_the_environment_file_without_a_warning(value):
+    draft = Draft(Project("shop", {"worker": {}}), "worker", "file")
+    draft.set_variable("PASSWORD", value)
+    data = draft.variables_text().encode()
+    assert (parse_variables(data, {}), list(find_differences(data, ()))) == ({"PASSWORD": value}, [])
+
+
+def test_text_from_the_project_cannot_add_settings(imported):
+    target = imported({"a\nallow_containers = true\n": 1, "command": ['"\nb = "\x7f']})
+    assert (target.allow_containers, target.command) == (False, ('"\nb = "\x7f',))
+
+
+# --- the queue --------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("command", "variable", "kind", "names", "minimum"),
+    [
+        ("celery -A a worker -Q a,b", "CELERY_BROKER_URL", "celery", ("a", "b"), 0),
+        (
+            "sh|-c|migrate && exec /bin/celery worker --queues=$$QUEUES; true",
+            "BROKER_URL",
+            "celery",
+            ("mail",),
+            0,
+        ),
+        (f"python -m celery -b {OUTSIDE} worker -Qa", "OTHER", "celery", ("a",), 0),
+        ("celery -A a worker", "CELERY_BROKER_URL", "celery", ("celery",), 2),
+        ("celery -A a worker -Q a", "CACHE_URL", "celery", ("a",), 2),
+        ("/start-worker.sh", "APP_CELERY_BROKER_URL", "celery", ("celery",), 2),
+        ("celery worker", "AIRFLOW__CELERY__BROKER_URL", "celery", ("default",), 0),
+        (f"rq worker -s high --url {OUTSIDE} --name=a low", "OTHER", "rq", ("high", "low"), 0),
+        ("manage.py rqworker high", "REDIS_URL", "rq", ("high",), 2),
+        ("dramatiq app -Q a b --threads 2", "REDIS_URL", "dramatiq", ("a", "b"), 2),
+        ("bundle exec sidekiq -q a,2 -q b", "REDIS_URL", "sidekiq", ("a", "b"), 2),
+    ],
+)
+def test_a_queue_is_proposed_and_a_guess_keeps_the_workers(imported, command, variable, kind, names, minimum):
+    words = command.split("|" if "|" in command else " ")
+    target = imported({"command": words, "scale": 2, "environment": {variable: OUTSIDE, "QUEUES": "mail"}})
+    queue = target.queue.expanded(read_variables(target))
+    assert (queue.kind, queue.url, queue.names(), target.min_machines_running) == (
+        kind,
+        OUTSIDE,
+        names,
+        minimum,
+    )
+    assert "hunter2" not in imported.text
+
+
+@pytest.mark.parametrize(
+    ("command", "variables"),
+    [
+        ("node worker.js", {"REDIS_URL": OUTSIDE}),
+        ("celery worker -Q a", {"BROKER_URL": "sqs://"}),
+        ("celery worker -Q a", {"ONE": OUTSIDE, "OTHER": "redis://other"}),
+        ("/start-celery-beat.sh", {"CELERY_BROKER_URL": OUTSIDE}),
+    ],
+)
+def test_without_a_recognisable_queue_the_number_of_workers_is_fixed(imported, command, variables):
+    target = imported({"command": command.split(), "environment": variables})
+    assert (target.queue, target.min_machines_running) == (None, 1)
+
+
+def test_a_worker_with_a_scheduler_runs_exactly_once(imported):
+    target = imported({"command": ["celery", "worker", "-Qa", "-B"], "environment": {"BROKER_URL": OUTSIDE}})
+    assert (target.min_machines_running, target.max_machines_running) == (1, 1)
+
+
+INSIDE = {
+    "command": ["celery", "worker", "-Qa", "-c4"],
+    "environment": {"BROKER_URL": "redis://:hunter2@redis/1"},
+}
+
+
+def test_the_factory_counts_at_the_brokers_published_port_and_the_worker_keeps_its_name(imported):
+    target = imported(INSIDE | {"cpus": 2}, redis=PUBLISHED)
+    variables = read_variables(target)
+    assert target.queue.expanded(variables).url == "redis://:hunter2@127.0.0.1:16379/1"
+    assert (variables["BROKER_URL"], target.slots_each) == ("redis://:hunter2@redis/1", 4)
+
+
+def test_a_broker_that_the_host_cannot_reach_leaves_the_workers_running(imported):
+    target = imported(INSIDE)
+    assert (target.queue, target.min_machines_running, "# queue = " in imported.text) == (None, 1, True)
+
+
+# --- what is said -----------------------------------------------------------------------------------
+
+
+def test_the_output_and_the_file_list_what_differs(imported, tmp_path):
+    media = {"type": "volume", "source": "media", "target": "/media"}
+    more = {"privileged": True, "restart": "always", "build": {"context": "/a"}, "volumes": [media]}
+    imported.write(INSIDE | more | {"networks": {"default": None}})
+    done = imported.run()
+    wording.check(
+        (done.stderr + done.stdout + imported.files()["worker.toml"].decode()).replace(str(tmp_path), "")
+    )
+
+
+@pytest.mark.parametrize(
+    "taken", ["conf.d/worker.toml", "conf.d/worker.env", "conf.d/a.toml", "files/worker/worker.env"]
+)
+def test_nothing_is_overwritten_or_merged(imported, taken):
+    (imported.etc / taken).parent.mkdir(exist_ok=True)
+    (imported.etc / taken).write_text("[targets.worker]\nroot_image = 'a'\n" * taken.endswith("a.toml"))
+    imported.write(INSIDE)
+    before = imported.files()
+    assert (imported.run().returncode, imported.files()) == (Exit.FAILED, before)
+    assert (imported.run("--force").returncode, imported.files()) == (Exit.WRONG_USE, before)
+    assert imported.run("--name", "other").returncode == Exit.OK
+
+
+def test_a_target_that_the_sites_defaults_contradict_is_not_written(imported):
+    (imported.etc / "conf.d/a.toml").write_text("[defaults]\nmax_machines_running = 1\n")
+    imported.write({"scale": 2})
+    assert (imported.run().returncode, list(imported.files())) == (Exit.BAD_SETTINGS, ["a.toml"])
+
+
+@pytest.mark.parametrize(
+    ("text", "service", "exit_code"),
+    [
+        ("services:", "worker", Exit.BAD_SETTINGS),
+        ("[" * 100_000, "worker", Exit.BAD_SETTINGS),
+        ('{"name": "a", "services": {"worker": {"command": "hunter2 b"}}}', "worker", Exit.BAD_SETTINGS),
+        ('{"name": "a", "services": {"worker": {}, "web": {}}}', "celery", Exit.NO_INPUT),
+        ('{"name": "a", "services": {"worker": {}, "web": {}}}', "", Exit.WRONG_USE),
+    ],
+    ids=["yaml", "deep", "short-form", "unknown", "none"],
+)
+def test_bad_input_gets_an_error_and_nothing_is_written(imported, tmp_path, text, service, exit_code):
+    imported.file.write_text(text)
+    done = imported.run(service=service)
+    assert (done.returncode, imported.files(), "hunter2" in done.stderr) == (exit_code, {}, False)
+    if "[" not in text:  # Python's versions word that differently
+        wording.check(done.stderr.replace(str(tmp_path), ""))
+
+
+def test_a_missing_compose_is_named_with_the_way_around_it(vacnet, tmp_path):
+    (tmp_path / "compose.yaml").touch()
+    done = vacnet("config", "import", tmp_path / "compose.yaml", "--service", "a", PATH=str(tmp_path))
+    assert done.returncode == Exit.FAILED
+    wording.check(done.stderr)
