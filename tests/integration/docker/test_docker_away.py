@@ -7,9 +7,11 @@ import signal
 import socket
 import subprocess
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from docker.errors import NotFound
 
 from tests import codes
 from tests.integration.docker.conftest import put_image
@@ -94,6 +96,11 @@ async def test_an_engine_that_hangs_is_reported_and_the_loop_goes_on(own_site, e
     assert turns > 50
 
 
+def _can_be_inspected(site, name):
+    with suppress(NotFound):
+        return site.api.inspect_container(name)
+
+
 async def test_what_a_hanging_engine_made_after_we_gave_up_is_removed_when_it_shows(own_site, engine):
     timeouts = DockerTimeouts(ask_seconds=1.0, make_seconds=1.0)
     driver = own_site.driver(timeouts=timeouts, host_log_driver=False)  # so creating is the first request
@@ -106,6 +113,8 @@ async def test_what_a_hanging_engine_made_after_we_gave_up_is_removed_when_it_sh
     finally:
         os.kill(engine.pid, signal.SIGCONT)
     await until(own_site.containers, "the engine has made it after all", seconds=20.0)
+    # The engine lists a container a moment before it can be inspected.
+    await until(lambda: _can_be_inspected(own_site, spec.name), "it is complete", seconds=20.0)
     patient = own_site.driver()
     assert (await patient.list_machines())[spec.id].lost == NEVER_STARTED
     with_deadline = time.monotonic() + 20
