@@ -113,6 +113,8 @@ def test_an_engines_socket_is_reported_only_if_machines_may_open_it(check, short
         ("1000", "", DOCKER + ALLOWED, []),
         ("1000", "", DOCKER.replace("pilot", "not-pulled") + ALLOWED, ["targets.job"]),
         ("1000", "", f"{DOCKER}{ALLOWED}allow_new_privileges = true\n", ["targets.job"]),
+        ("1000", "", f"{DOCKER}{ALLOWED}container_user = 0\n", ["targets.job"]),
+        ("", "", f"{DOCKER}{ALLOWED}container_user = 1000\n", []),
         ("", "name=userns", DOCKER + ALLOWED, []),
         ("", "name=rootless", DOCKER + ALLOWED, []),
         ("", "", f"{DOCKER}{PIPE}[defaults]\n{ALLOWED}", ["defaults"]),

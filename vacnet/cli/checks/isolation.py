@@ -104,8 +104,8 @@ _ROOT_OF_HOST = Problem(
     "containers.root-of-host",
     "a Docker container that runs as root or becomes root can write to this host's /proc/sys, and so take "
     "over the host",
-    'unless you trust its jobs with this host, set machine_model = "apptainer", or set root_image to an '
-    "image whose USER is not root (pull it, so that it can be checked) and leave allow_new_privileges off",
+    'unless you trust its jobs with this host, set machine_model = "apptainer", or set container_user to a '
+    "user other than root and leave allow_new_privileges off",
 )
 
 
@@ -116,8 +116,10 @@ async def _may_be_hosts_root(docker: DockerSettings, target: Target) -> bool:
             options = await client.ask(lambda api: api.info().get("SecurityOptions") or ())
             if "name=rootless" in options or await client.ask(remaps_users):
                 return False
-            if target.allow_new_privileges or not target.root_image:
+            if target.allow_new_privileges or not (target.root_image or target.container_user):
                 return True
+            if target.container_user:
+                return user_number({}, target.container_user) == 0
             image = await client.ask(lambda api: api.image(image_reference(target.root_image)))
         except (UnavailableError, RefusalError):
             return True

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from vacnet.cli.checks.isolation import ENGINE_SOCKETS
 from vacnet.config.model import Model, Target
 from vacnet.config.mounts import parse_mount
 from vacnet.config.sections import DockerSettings
@@ -16,13 +17,7 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import machine_paths
 from vacnet.problems import Problem
 
-_ENGINE_SOCKETS = {
-    "/run/docker.sock",
-    "/run/podman/podman.sock",
-    "/run/containerd/containerd.sock",
-    "/run/crio/crio.sock",
-    "/run/libvirt/libvirt-sock",
-}
+_SOCKETS = (*ENGINE_SOCKETS, "/run/libvirt/libvirt-sock")
 
 
 async def check_mounts(
@@ -69,6 +64,6 @@ def _find_engine_sockets(target: Target, docker: DockerSettings) -> list[Problem
 
 def opens_engine(source: Path, own_socket: str = "") -> bool:
     """Whether a path is the socket of an engine, or a directory that contains one. May block."""
-    sockets = [Path(os.path.realpath(one)) for one in _ENGINE_SOCKETS | {own_socket} if one]
+    sockets = [Path(os.path.realpath(one)) for one in (*_SOCKETS, own_socket) if one]
     real = Path(os.path.realpath(source))
     return any(one.is_relative_to(real) or one.name in {real.name, source.name} for one in sockets)
