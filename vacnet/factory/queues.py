@@ -94,7 +94,7 @@ class QueueAsker:
     async def _count(self, asked: AskQueue) -> Count:
         target, name = asked.target, asked.target.name
         if target.queue is None:
-            return await self._counters.setdefault(name, JobCounter()).count(target.work_command)
+            return await self._counters.setdefault(name, JobCounter()).count(target)
         if name not in self._connections:
             self._connections[name] = _Connection(QueueCounter(lambda: self._announce(name)))
         connection = self._connections[name]

@@ -14,7 +14,7 @@ import re
 import shlex
 import signal
 from asyncio.subprocess import DEVNULL, PIPE, STDOUT
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -157,8 +157,11 @@ class CommandRunner:
         seconds: float,
         variables: Mapping[str, str] | None = None,
         inherited: Inherited | None = None,
+        secrets: Collection[str] = (),
     ) -> bytes:
         """Run a command and return its output. Then kill whatever is left of its process group.
+
+        Like its arguments, `secrets` are hidden where a message quotes the command's output.
 
         Raises:
             UnavailableError: others can change the program, or it cannot run, fails, hangs or floods.
@@ -171,7 +174,7 @@ class CommandRunner:
                 async with asyncio.timeout(DRAIN_SECONDS):
                     await run.output_ended.wait()
         except TimeoutError:
-            text = f"timed out after {seconds:g} s{_last_error(run, line)}"
+            text = f"timed out after {seconds:g} s{_last_error(run, line, secrets)}"
             raise self._error("timeout", text, "run it by hand to see why") from None
         finally:
             await _kill(child, run)
@@ -182,11 +185,11 @@ class CommandRunner:
         if code := child.get_returncode():
             end = f"failed with exit code {code}" if code > 0 else f"was killed by signal {-code}"
             error = CommandFailedError(
-                self._error("command-failed", end + _last_error(run, line), BY_HAND).problem
+                self._error("command-failed", end + _last_error(run, line, secrets), BY_HAND).problem
             )
             error.exit_code = code
             raise error
-        self.last_error = _last_error(run, line) if self._output is Output.ANSWER else ""
+        self.last_error = _last_error(run, line, secrets) if self._output is Output.ANSWER else ""
         return bytes(run.output)
 
     async def _start(
@@ -270,7 +273,10 @@ def _why_refused(path: Path) -> Problem | None:
 
 def secrets_in(line: str) -> set[str]:
     """Return the arguments of a command, and their parts that may be a password, as in a URL or `-pWORD`."""
-    arguments = [_USUAL_PATH.sub("", argument) for argument in shlex.split(line)[1:]]
+    return _with_parts([_USUAL_PATH.sub("", argument) for argument in shlex.split(line)[1:]])
+
+
+def _with_parts(arguments: Collection[str]) -> set[str]:
     parts = {part for argument in arguments for part in re.split(r"[\s=:@/&?,;'\"]", argument)}
     values = {part[2:] for part in parts if re.match(r"-\w", part)}
     return {
@@ -280,23 +286,25 @@ def secrets_in(line: str) -> set[str]:
     }
 
 
-def quote_output(output: bytes | bytearray, line: str) -> str:
-    """Return the last line that a command printed, shortened, and without anything from its arguments."""
+def quote_output(output: bytes | bytearray, line: str, secrets: Collection[str] = ()) -> str:
+    """Return the last line that a command printed, shortened, and without its arguments and `secrets`."""
     text = output.decode(errors="replace").strip().rpartition("\n")[2]
     text = re.sub(r"(?<=://)[^/\s]*@", f"{HIDDEN}@", text)  # a script may have a password of its own
-    if secrets := sorted(secrets_in(line), key=len, reverse=True):
-        text = re.sub("|".join(map(re.escape, secrets)), HIDDEN, text)
+    anywhere = sorted(secrets_in(line) | _with_parts(secrets), key=len, reverse=True)
+    short = (one for one in secrets if 0 < len(one.strip()) < SECRET_CHARACTERS_MIN)
+    if forms := [*map(re.escape, anywhere), *(rf"(?<!\w){re.escape(one.strip())}(?!\w)" for one in short)]:
+        text = re.sub("|".join(forms), HIDDEN, text)
     return clean(text[-QUOTE_CHARACTERS_MAX:])
 
 
-def _last_error(run: _Run, line: str) -> str:
+def _last_error(run: _Run, line: str, secrets: Collection[str]) -> str:
     errors = run.errors
     if run.kind is not Output.ANSWER:  # `set -x` prints tokens
         text = errors.decode(errors="replace").strip().rpartition("\n")[2]
         for word in sorted(set(run.output.decode(errors="replace").split()), key=len, reverse=True):
             text = text.replace(word, HIDDEN) if len(word) >= SECRET_CHARACTERS_MIN else text
         errors = bytearray(_LIKE_TOKEN.sub(HIDDEN, text[-4 * QUOTE_CHARACTERS_MAX :]).encode())
-    last = quote_output(errors, line)
+    last = quote_output(errors, line, secrets)
     what = "line" if run.kind is Output.REMARKS else "error"
     return f", and its last {what} was `{last}`" if last else ""
 

@@ -37,7 +37,7 @@ class QueueChecks:
             if target.queue:
                 found += [("queue", problem) for problem in await self._count(target, target.queue)]
             else:
-                await JobCounter().count(target.work_command)
+                await JobCounter().count(target)
         except UnavailableError as error:
             otherwise = (
                 "running workers are kept, and at least one worker runs"
