@@ -103,6 +103,7 @@ def answer(
         room = [*holder_lines(why), *taking_back_lines(why)] if is_about_room else []
         facts += [("Output", output), ("Room", room), ("Has", [standing])]
         remedies = [f"on {why.factory}:", *remedies] if remedies and there else remedies
+    bad_polls = _warnings(why.target, space, Topic.QUEUES)
     steps = [
         *facts,
         ("Past", proof["Past"][:1]),
@@ -112,8 +113,8 @@ def answer(
         ("Rollout", proof["Rollout"]),
         ("Space", [f"{_machines(why.has)}{_able_factories(why.has)}"]),
         ("Hosts", _on_some_hosts(why.target, space)),
-        ("Warning", _kills(why.target, space)),
-        ("Do", [*remedies, *_queue_remedy(why), *_rollout_remedy(why)]),
+        ("Warning", [*_warnings(why.target, space, Topic.STOP_SIGNAL, Topic.OOM_KILLS), *bad_polls]),
+        ("Do", [*remedies, *([] if bad_polls else _queue_remedy(why)), *_rollout_remedy(why)]),
         ("More", [f"`vacnet why {why.target}{there} --full` shows every number"]),
     ]
     return as_page(head, steps, width)
@@ -140,13 +141,13 @@ def _on_some_hosts(target: str, space: SpaceState | None) -> list[str]:
     ]
 
 
-def _kills(target: str, space: SpaceState | None) -> list[str]:
-    """Return what interrupts a target's jobs on any host, with the remedy."""
+def _warnings(target: str, space: SpaceState | None, *topics: Topic) -> list[str]:
+    """Return what any host reports about a target under these topics, with the remedy."""
     troubles = (space.troubles or ()) if space else ()
     return [
         f"{model.summarize_names(as_ranges(one.factories))}: {one.problems[0]}"
         for one in troubles
-        if one.target == target and one.name in {Topic.STOP_SIGNAL, Topic.OOM_KILLS}
+        if one.target == target and one.name in topics
     ]
 
 
