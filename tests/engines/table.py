@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.engines import programs, queues
+from tests.engines import postgresql_workers, programs, queues
 from tests.engines.act import installed_act, probe_act
 from tests.engines.apptainer import PACKAGES as APPTAINER_PACKAGES
 from tests.engines.apptainer import installed_apptainer, probe_apptainer
@@ -148,6 +148,13 @@ ENGINES: Mapping[str, Engine] = {
         Engine(name="pgbouncer", probe=queues.probe_pgbouncer, packages=("pgbouncer",), on_demand=True),
         Engine(name="podman", probe=probe_podman, packages=PODMAN_PACKAGES, on_demand=True),
         Engine(name="postgresql", probe=queues.probe_postgresql, packages=("postgresql",), on_demand=True),
+        Engine(
+            name="postgresql-workers",
+            probe=postgresql_workers.probe,
+            packages=("iproute2", "python3-venv"),
+            start=postgresql_workers.installed,
+            on_demand=True,
+        ),
         Engine(
             name="programs",
             probe=programs.probe_programs,

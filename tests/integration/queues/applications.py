@@ -15,6 +15,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tests.engines import postgresql_workers
 from tests.engines.queues import BULLMQ
 from tests.engines.workers import WORKERS
 from tests.integration.examples.site import Site
@@ -28,6 +29,15 @@ _PROGRAMS = {
     "bullmq": ("node bullmq_app.js", "node bullmq_app.js worker"),
 }
 """What submits jobs, and a worker that runs one at a time from the usual queue."""
+_PYTHON, _NODE = postgresql_workers.HOME / "bin/python", postgresql_workers.NODE
+ON_POSTGRESQL = {
+    "procrastinate": (
+        f"{_PYTHON} procrastinate_app.py",
+        f"{_PYTHON} -m procrastinate -a procrastinate_app.app worker --queues default",
+    ),
+    "django": (f"{_PYTHON} django_app.py", f"{_PYTHON} django_app.py db_worker"),
+    "pg-boss": (f"{_NODE} pg_boss_app.js", f"{_NODE} pg_boss_app.js worker"),
+}
 KINDS = [
     pytest.param(kind, marks=pytest.mark.engine(kind if kind in {"sidekiq", "bullmq"} else "workers"))
     for kind in _PROGRAMS
@@ -46,8 +56,9 @@ class Application:
         for path in (self.directory, *self.directory.iterdir()):
             path.chmod(0o666 if path.name == "log" else 0o755)
         self.environment = dict.fromkeys(("BROKER_URL", "REDIS_URL", "RQ_REDIS_URL"), url) | variables
-        self.environment |= {"JOBS": str(self.directory), "NODE_PATH": str(BULLMQ / "node_modules")}
-        submitter, self.command = (line.split() for line in _PROGRAMS[kind])
+        modules = (postgresql_workers.HOME if kind in ON_POSTGRESQL else BULLMQ) / "node_modules"
+        self.environment |= {"JOBS": str(self.directory), "NODE_PATH": str(modules)}
+        submitter, self.command = (line.split() for line in (_PROGRAMS | ON_POSTGRESQL)[kind])
         self._numbers = count()
         self._submitter = self._start(submitter, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
         assert self._submitter.stdout.readline() == b"\n"

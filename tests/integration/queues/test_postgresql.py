@@ -1,6 +1,8 @@
 """Counting with a `query` on real PostgreSQL servers."""
 
 import asyncio
+import os
+import signal
 import socket
 import subprocess
 
@@ -161,6 +163,16 @@ async def test_a_slow_query_does_not_hold_up_another_target(server, ask):
     assert await ask(server.url).count() == COUNT
     assert not slow.done()
     assert await slow == "queue.slow-query"
+
+
+async def test_a_connection_that_has_gone_silent_is_replaced_within_the_poll(server, ask):
+    queue = ask(server.url, "SELECT pg_backend_pid()")
+    session = (await queue.count()).waiting
+    os.kill(session, signal.SIGSTOP)
+    try:
+        assert (await queue.count()).waiting != session
+    finally:
+        os.kill(session, signal.SIGCONT)
 
 
 async def test_counting_goes_on_after_a_restart(site, ask):
