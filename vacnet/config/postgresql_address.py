@@ -64,7 +64,9 @@ def parse(url: str) -> Address:
     """Ignore unknown parameters, which belong to the workers' library; raises `RefusedError`."""
     found = _URL.fullmatch(url.strip())
     if found is None:
-        raise RefusedError("url must begin with postgresql:// or postgres://")
+        raise RefusedError(
+            "url must begin with postgresql:// or postgres:// (other databases need a work_command)"
+        )
     # A password that is filled in from a variable is not encoded, so it may contain @ and /.
     login, _, place = found[1].rpartition("@")
     (user, _, password), (hosts, _, database) = login.partition(":"), place.partition("/")
