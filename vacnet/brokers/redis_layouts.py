@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import cached_property
 from typing import Any, Generic, TypeVar
@@ -122,7 +122,8 @@ class Layout:
 
 # --- Celery -----------------------------------------------------------------------------------------
 
-_SEPARATOR = "\x06\x16"
+_SEPARATORS = ("\x06\x16", ":")
+"""Celery's own, and the one that its manual suggests to those who want all ten priorities."""
 _UNUSED_SECONDS = 30.0
 """How often held tasks are read for a queue that is not in use. Only foreign workers could hold its tasks."""
 
@@ -149,6 +150,11 @@ class Unacknowledged(msgspec.Struct, array_like=True, dict=True):
         return 0.0 if eta is None else eta.replace(tzinfo=eta.tzinfo or UTC).timestamp()
 
 
+def separators(queue: Queue) -> tuple[str, ...]:
+    """Return what may be between the parts of Celery's keys and bindings, the most likely first."""
+    return (queue.sep,) if queue.sep else _SEPARATORS
+
+
 Route = tuple[str, str | None]
 """An exchange and a routing key. None stands for all keys, because any pattern is taken to fit all."""
 
@@ -157,12 +163,12 @@ Bindings = Mapping[str, set[Route]]
 """By the name of the queue."""
 
 
-async def read_bindings(run: Run, prefix: str, exchanges: list[str]) -> Bindings:
+async def read_bindings(run: Run, prefix: str, marks: Sequence[str], exchanges: list[str]) -> Bindings:
     routes = defaultdict[str, set[Route]](set)
     tables = await run(*(("SMEMBERS", f"{prefix}_kombu.binding.{one}") for one in exchanges))
     for exchange, table in zip(exchanges, tables, strict=True):
         for binding in (one.decode(errors="replace") for one in table):
-            mark = _SEPARATOR if _SEPARATOR in binding else ":"
+            mark = next((one for one in marks if one in binding), marks[0])
             key, *rest = binding.split(mark)
             for start in range(len(rest)):  # the name comes last, and may contain colons itself
                 routes[mark.join(rest[start:])].add((exchange, None if "*" in key or "#" in key else key))
@@ -182,8 +188,9 @@ class _HeldTasks(msgspec.Struct, frozen=True):
 
 
 class _CeleryReader(SummaryReader[_HeldTasks]):
-    def __init__(self, prefix: str) -> None:
+    def __init__(self, prefix: str, *marks: str) -> None:
         super().__init__(prefix)
+        self._marks = marks
         self._entries = Entries(f"{prefix}unacked", Unacknowledged)
 
     async def _summarize(self, run: Run) -> _HeldTasks:
@@ -197,7 +204,7 @@ class _CeleryReader(SummaryReader[_HeldTasks]):
             counts[exchange, key] += tasks
             counts[exchange, None] += tasks
         exchanges = list({exchange for exchange, _, _ in alike if exchange})
-        return _HeldTasks(due, for_later, await read_bindings(run, self._prefix, exchanges))
+        return _HeldTasks(due, for_later, await read_bindings(run, self._prefix, self._marks, exchanges))
 
 
 class Celery(Layout):
@@ -206,14 +213,14 @@ class Celery(Layout):
     def __init__(self, queue: Queue, server: Server, run: Run) -> None:
         super().__init__(queue, server, run)
         self.prefix = queue.prefix
+        self._marks = separators(queue)
 
     @cached_property
     def _reader(self) -> _CeleryReader:
-        return _CeleryReader.shared(self._server, self.prefix)
+        return _CeleryReader.shared(self._server, self.prefix, *self._marks)
 
     def lists(self) -> list[str]:
-        # Celery's manual suggests a colon to those who want all ten priorities.
-        marks = (_SEPARATOR, ":") if self.guesses_keys else (_SEPARATOR,)
+        marks = self._marks if self.guesses_keys else self._marks[:1]
         return self._keys("{}", *(f"{{}}{mark}{step}" for mark in marks for step in range(1, 10)))
 
     async def count(self, lengths: Mapping[str, int], _now: float, /) -> Jobs:
@@ -230,7 +237,7 @@ class Celery(Layout):
         message = decode(raw, _Task)
         if not (message and message.headers.task):  # events and replies are in lists too
             return None
-        key = re.sub(rf"({_SEPARATOR}|:)[1-9]$", "", key)
+        key = re.sub(rf"({'|'.join(map(re.escape, self._marks))})[1-9]$", "", key)
         # Nothing marks the end of a prefix, but the key of the queue's binding has the same one.
         for name in filter(key.endswith, self._names):
             prefix = key.removesuffix(name)

@@ -48,6 +48,10 @@ _OF_SENTINEL = {
         "the server at the address in url is not a Sentinel",
         "check the port, which is usually 26379",
     ),
+    "queue.timeout": (
+        "the Sentinel did not respond in time",
+        "check its address, whether it expects TLS (sentinel_tls), and the firewalls",
+    ),
     "queue.not-understood": (
         "the Sentinel closed the connection, or its response was not understood",
         "check the port, and whether it expects TLS (sentinel_tls = true) or a client certificate",
@@ -132,7 +136,7 @@ class _Sentinel:
     """Stays connected between questions."""
 
     def __init__(self, server: Server, master_name: str, ca_file: str) -> None:
-        self.answer: _Master | Problem = explain(TimeoutError())
+        self.answer: _Master | Problem = _explain(TimeoutError())
         self.was_asked = False
         self._master_name = master_name
         self._make_link = partial(Link, server, ca_file)
@@ -190,7 +194,8 @@ class _Watch:
         problems = [one.answer for one in self.sentinels if isinstance(one.answer, Problem)]
         if mistake := next((one for one in problems if one.code in MISTAKES), None):
             raise UnavailableError(mistake)
-        raise UnavailableError(replace(problems[0], code="queue.no-sentinel").about("no Sentinel answers"))
+        problem = min(problems, key=lambda one: one.code == "queue.unreachable")  # the others say more
+        raise UnavailableError(replace(problem, code="queue.no-sentinel").about("no Sentinel answers"))
 
     def _master(self) -> _Address | None:
         answers = (one.answer for one in self.sentinels if isinstance(one.answer, _Master))

@@ -34,10 +34,10 @@ class SummaryReader(ABC, Generic[T]):
         """Is set when the read that is under way ends."""
 
     @classmethod
-    def shared(cls, server: Server, prefix: str) -> Self:
+    def shared(cls, server: Server, prefix: str, *more: str) -> Self:
         """Return the reader of all targets that see the same keys. Call this in the event loop's thread."""
-        key = cls, server.login, server.database, prefix
-        return cast("Self", _shared.setdefault(key, cls(prefix)))
+        key = cls, server.login, server.database, prefix, more
+        return cast("Self", _shared.setdefault(key, cls(prefix, *more)))
 
     async def read(self, run: Run, max_age_seconds: float = 0.0) -> T | None:
         """Return the summary, or None while the jobs are too large. One caller reads for all who wait."""

@@ -18,6 +18,8 @@ from vacnet.config.variables import expand
 NAMES_MAX = 64
 NAME_BYTES_MAX = 250
 _HIDDEN = "***"
+_LONE_LOGIN = r"://([^:/@]+)@"
+"""A password for Sidekiq 7 and newer, and a user for all others."""
 _ALTERNATIVE = re.compile(r";\s*(?=[a-z+]+://)")
 
 
@@ -59,11 +61,11 @@ class _Rules(msgspec.Struct, frozen=True):
         return ("kind", "url", *self.keys, *(_SENTINEL_KEYS if Service.REDIS in self.services else ()))
 
 
-_BOTH = (Service.REDIS, Service.AMQP), ("name", "prefix", "management_url")
+_BOTH = (Service.REDIS, Service.AMQP)
 _RULES = {
-    QueueKind.CELERY: _Rules(*_BOTH, usual_name="celery"),
+    QueueKind.CELERY: _Rules(_BOTH, ("name", "prefix", "sep", "management_url"), "celery"),
     QueueKind.RQ: _Rules(usual_name="default"),
-    QueueKind.DRAMATIQ: _Rules(*_BOTH, usual_name="default"),
+    QueueKind.DRAMATIQ: _Rules(_BOTH, ("name", "prefix", "management_url"), "default"),
     QueueKind.SIDEKIQ: _Rules(usual_name="default"),
     QueueKind.BULLMQ: _Rules(),
     QueueKind.LIST: _Rules(keys=("name",)),
@@ -82,6 +84,8 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
     name: tuple[str, ...] = ()
     prefix: str = ""
     """What the keys in Redis begin with, if the application has changed that."""
+    sep: str = ""
+    """What Celery puts between the name and the priority in its keys, if the application has changed that."""
     master_name: str = ""
     """The name by which the Sentinels in `url` know the master."""
     sentinel_user: str = ""
@@ -128,12 +132,20 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
         """Parse `url`, which may list alternatives with semicolons, as in Celery; raises `RefusedError`."""
         if self.kind is QueueKind.POSTGRESQL:
             return (_postgresql_server(self.url),)
-        servers = _parse_servers("url", self.url, _RULES[self.kind].services)
+        servers = tuple(map(self._as_library, _parse_servers("url", self.url, _RULES[self.kind].services)))
         if any(_scheme(one.url) == _SENTINEL for one in servers):
             return (self._master(servers),)
         if key := next((key for key in _SENTINEL_KEYS if getattr(self, key)), None):
             raise RefusedError(f"{key} needs a url that begins with sentinel://")
         return servers
+
+    def _as_library(self, server: "Server") -> "Server":
+        """Apply what only this kind's library reads into an address."""
+        if self.kind is QueueKind.CELERY and server.service is Service.REDIS and not server.socket:
+            return replace(server, has_tls=server.has_tls or bool(server.tls_options))
+        if self.kind is QueueKind.SIDEKIQ and not server.password and re.search(_LONE_LOGIN, server.url):
+            return replace(server, user="", password=server.user)
+        return server
 
     def _master(self, listed: tuple["Server", ...]) -> "Server":
         """Return the one server behind the Sentinels. As in Celery, the first address says how to log in."""
@@ -183,6 +195,7 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
             for form in (r"://[^:/@]*:(.*)@", r"[?&]\w*(?:password|token|key|secret)=([^&]*)")
             for one in re.findall(form, url)
         ]
+        found += re.findall(_LONE_LOGIN, self.url) if self.kind is QueueKind.SIDEKIQ else ()
         found += (self.token, self.sentinel_password)
         written = {one for one in found if not re.fullmatch(r"|\$\w+|\$\{\w+\}", one)}
         return written | set(map(unquote, written))
@@ -251,6 +264,10 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
         return place, self.user, self.password, self.has_tls, self.tls_options
 
 
+def _usual_schemes(service: Service) -> tuple[str, ...]:
+    return (service, f"{service}s", *([_SENTINEL] if service is Service.REDIS else []))
+
+
 def _scheme(url: str) -> str:
     return url.partition("://")[0].lower() if "://" in url else ""
 
@@ -281,8 +298,10 @@ def parse_server(key: str, url: str, services: tuple[Service, ...]) -> Server:
     """Parse an address as the workers' libraries do; raises `RefusedError`."""
     scheme = _scheme(url)
     if scheme not in _SCHEMES or _SCHEMES[scheme][0] not in services:
-        *others, last = (f"{service}{tls}://" for service in services for tls in ("", "s"))
-        raise RefusedError(f"{key} must begin with {', '.join(others)} or {last}")
+        *others, last = (f"{one}://" for service in services for one in _usual_schemes(service))
+        why = f"{key} must begin with {', '.join(others)} or {last}"
+        is_other_broker = key == "url" and scheme and scheme not in _SCHEMES
+        raise RefusedError(f"{why} (for any other broker, use work_command)" if is_other_broker else why)
     service, port, has_tls = _SCHEMES[scheme]
     malformed = f"{key} has no valid host and port (in a password, encode / ? # [ ] as %2F %3F %23 %5B %5D)"
     try:

@@ -8,8 +8,9 @@ import pytest
 from tests import wording
 from tests.integration.queues.applications import KINDS, Application, kill
 from tests.integration.queues.asking import uncounted
-from tests.integration.queues.brokers import Redis
+from tests.integration.queues.brokers import PASSWORD, Redis
 from vacnet.brokers.counts import Count
+from vacnet.cli.checks.queues import QueueChecks
 
 pytestmark = [pytest.mark.engine("redis"), pytest.mark.slow]
 LATE = json.dumps({"task_acks_late": True})
@@ -106,21 +107,44 @@ async def test_a_prefix_is_written_as_in_the_application(site, asker, kind):
 
 
 @pytest.mark.engine("workers")
-async def test_celery_with_ten_priorities_and_an_exchange_shows_what_it_fetched_ahead(site, asker):
+@pytest.mark.parametrize("keys", [{}, {"sep": "-"}], ids=["colon", "dash"])
+async def test_celery_with_ten_priorities_and_an_exchange_shows_what_it_fetched_ahead(site, asker, keys):
     settings = {
-        "broker_transport_options": {"priority_steps": list(range(10)), "sep": ":"},
+        "broker_transport_options": {"priority_steps": list(range(10)), "sep": ":", **keys},
         "task_default_exchange": "tasks",
         "task_default_exchange_type": "topic",
         "task_default_routing_key": "task.default",
     }
     app = Application(site, "celery", Redis(site).url, APP_SETTINGS=json.dumps(settings))
-    queue = asker("celery", app.url)
+    queue = asker("celery", app.url, **keys)
     for priority in range(10):
         app.submit(HOUR, priority=priority)
     assert await queue.count() == Count(10, 0)
     app.start_worker()
     await queue.until(waiting=5, running=4)
     assert await asker("celery", app.url, name="other").count() == Count(0, 0)
+
+
+@pytest.mark.engine("workers")
+async def test_the_check_names_the_sep_with_which_all_priorities_are_counted(site, asker):
+    settings = {"broker_transport_options": {"sep": "-"}}
+    app = Application(site, "celery", Redis(site).url, APP_SETTINGS=json.dumps(settings))
+    for priority in (0, 3, 9):
+        app.submit(priority=priority)
+    ((_, problem),) = await QueueChecks("").check(asker("celery", app.url).target)
+    assert problem.code == "queue.other-sep"
+    wording.check(problem)
+    queue = asker("celery", app.url, sep="-")
+    assert await queue.count() == Count(3, 0)
+    assert await QueueChecks("").check(queue.target) == []
+
+
+@pytest.mark.engine("workers")
+async def test_an_option_for_tls_turns_it_on_as_in_celery(site, asker):
+    redis = Redis(site)
+    url = f"redis://:{PASSWORD}@127.0.0.1:{redis.tls_port}?ssl_cert_reqs=none"
+    Application(site, "celery", url).submit()
+    assert await asker("celery", url).count() == Count(1, 0)
 
 
 @pytest.mark.engine("bullmq")

@@ -117,6 +117,12 @@ async def test_a_password_for_a_server_that_has_none_does_no_harm(site, asker):
     assert await asker("rq", Redis(site, "--requirepass", "").url).count() == Count(0, 0)
 
 
+async def test_a_login_without_a_colon_is_the_password_only_for_sidekiq(site, asker):
+    url = Redis(site).url.replace("//:", "//")
+    assert await asker("sidekiq", url).count() == Count(0, 0)
+    assert await asker("rq", url).failure() == "queue.wrong-password"
+
+
 async def test_a_cluster_is_named(site, asker):
     redis = Redis(site, "--cluster-enabled", "yes", "--cluster-port", "7999")
     assert await asker("celery", redis.url).failure() == "queue.cluster"

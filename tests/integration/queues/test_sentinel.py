@@ -160,7 +160,7 @@ async def test_mistakes_are_named(site, asker, queue, master, caplog):
         (queue(f"{dead};{url}", master_name="other"), "queue.unknown-master"),
         (queue(url, master_name="hidden"), "queue.master-unreachable"),
         (queue(f"{dead};{dead}"), "queue.no-sentinel"),
-        (queue(f"sentinel://127.0.0.1:{sentinel.tls_port}"), "queue.no-sentinel"),
+        (queue(f"{dead};sentinel://127.0.0.1:{sentinel.tls_port}"), "queue.no-sentinel"),
         (queue(f"sentinel://127.0.0.1:{master.port}", sentinel_password=PASSWORD), "queue.no-sentinel"),
         (queue(url, sentinel_password=PASSWORD), "queue.wrong-password"),
         (asker("rq", url, master_name=MASTER_NAME), "queue.wrong-password"),

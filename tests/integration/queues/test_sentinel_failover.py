@@ -30,6 +30,10 @@ RESUME_SECONDS = 10
 FLAGS = ("--without-mingle", "--disable-prefetch")
 HOUR = 3600
 MANY = 1000
+AS_BEFORE_KOMBU_5_4 = """
+from kombu.transport.redis import SentinelChannel
+SentinelChannel._get_pool = SentinelChannel._sentinel_managed_pool
+"""
 SLOWLY = {"poll_seconds": 0.1, "in_thread": True}
 
 
@@ -78,9 +82,13 @@ async def test_the_reports_of_a_worker_are_read_at_the_new_master(site, reporter
 
 
 @WORKERS
-async def test_a_result_that_is_also_sent_as_by_an_old_celery_counts_once(site, reporter):
+@pytest.mark.parametrize("has_both", [False, True])
+async def test_a_result_on_the_channel_of_an_old_celery_counts_once(site, reporter, has_both):
     url = url_of(Sentinel(site, Redis(site)))
-    app = Application(site, "celery", url, APP_SETTINGS=celery_settings({"sentinel_fanout_compat": True}))
+    app = Application(site, "celery", url, APP_SETTINGS=celery_settings({"sentinel_fanout_compat": has_both}))
+    if not has_both:
+        with (app.directory / "celery_app.py").open("a") as file:
+            file.write(AS_BEFORE_KOMBU_5_4)
     host = reporter(app, **KEYS)
     machine, _ = await rolling_out(host, "-E")
     app.submit()

@@ -84,6 +84,7 @@ BAD_VALUES = {
     "unknown kind": "queue = { kind = 'huey', url = 'redis://:hunter2@broker' }",
     "key of another kind": "queue = { kind = 'rq', url = 'redis://broker', token = 'hunter2' }",
     "other broker": "queue = { kind = 'rq', url = 'amqp://:hunter2@broker' }",
+    "unsupported broker": "queue = { kind = 'celery', url = 'sqs://key:hunter2@' }",
     "slash in password": "queue = { kind = 'rq', url = 'redis://:12/hunter2@broker' }",
     "no master": "queue = { kind = 'rq', url = 'sentinel://:hunter2@a' }",
     "no sentinel": "queue = { kind = 'rq', url = 'redis://:hunter2@a', master_name = 'main' }",
@@ -171,6 +172,11 @@ def test_sentinels_are_one_server_with_the_login_and_database_of_the_first_addre
     assert master.sentinels == Sentinels((("a", 26379), ("b", 5000)), "main", "", "", has_tls=False)
 
 
+def test_the_masters_of_one_address_are_told_apart():
+    queues = [QUEUE({"kind": "rq", "url": "sentinel://a", "master_name": name}) for name in ("one", "two")]
+    assert len({queue.servers()[0].url for queue in queues}) == 2
+
+
 def test_names_come_from_variables_lists_and_commas_each_once():
     queue = QUEUE({"kind": "rq", "url": "${URL}", "name": ["high", "${MORE}"]})
     assert queue.expanded({"URL": "redis://broker", "MORE": "low, high,"}).names() == ("high", "low")
@@ -190,6 +196,7 @@ def test_an_empty_table_undoes_the_queue_of_defaults():
         ({"url": "unix:///run/redis?db=1&password=one"}, {"one"}),
         ({"url": "sentinel://:one@a", "master_name": "main", "sentinel_password": "two"}, {"one", "two"}),
         ({"url": "redis://:${PASSWORD}@broker"}, set()),
+        ({"kind": "sidekiq", "url": "redis://one@broker"}, {"one"}),
     ],
 )
 def test_the_secrets_of_a_queue_are_those_written_in_it(keys, secrets):

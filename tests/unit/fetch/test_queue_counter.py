@@ -105,6 +105,12 @@ async def test_a_path_that_is_not_jmespath_is_named(count):
             await count(server.url(), waiting="size[")
 
 
+async def test_an_unsupported_address_in_a_variable_points_to_work_command(count, tmp_path):
+    (tmp_path / "shop.env").write_text("BROKER_URL=sqs://key:hunter2@")
+    with wording.raises(UnavailableError, "queue.invalid"):
+        await count("${BROKER_URL}", "celery")
+
+
 def test_an_error_that_is_its_own_cause_is_explained():
     error = ConnectionError()
     error.__cause__ = error

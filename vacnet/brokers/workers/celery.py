@@ -23,6 +23,7 @@ from vacnet.brokers.redis_layouts import (
     decode,
     read_bindings,
     routes_to,
+    separators,
 )
 from vacnet.brokers.redis_summaries import UNREAD_SECONDS
 from vacnet.brokers.workers.celery_events import JSON, Envelope, Event, Number, TaskResults, channels
@@ -71,7 +72,7 @@ class CeleryHeartbeats(Source):
         super().__init__(queue, server, ca_file)
         self._subscription = subscribe(queue, server, ca_file)
         self._results = TaskResults(queue, server, ca_file)
-        self._held = _HeldMessages(queue.prefix)
+        self._held = _HeldMessages(queue)
         self._heard: dict[tuple[str, str], tuple[Program, float]] = {}
         """By machine and node name, the last report and when the worker counts as silent."""
         self._fetched_wall = time.time()
@@ -109,10 +110,10 @@ class CeleryHeartbeats(Source):
 class _HeldMessages:
     """The messages that were delivered to any worker a while ago, and are not yet acknowledged."""
 
-    def __init__(self, prefix: str) -> None:
+    def __init__(self, queue: Queue) -> None:
         self.next_read_at = -math.inf
-        self._prefix = prefix
-        self._entries = Entries(f"{prefix}unacked", Unacknowledged)
+        self._prefix, self._marks = queue.prefix, separators(queue)
+        self._entries = Entries(f"{queue.prefix}unacked", Unacknowledged)
         self._unread_until = -math.inf
         self._since: dict[Route | None, float] = {}
         """The Unix time from which the oldest could have been started. None stands for any route."""
@@ -143,6 +144,6 @@ class _HeldMessages:
                     for route in ((one.exchange or "", one.routing_key), (one.exchange or "", None)):
                         since[route] = min(since.get(route, math.inf), max(delivered[tag], one.due_at))
                 exchanges = {one.exchange for one in held.values() if one.exchange}
-                self._bindings = await read_bindings(run, self._prefix, list(exchanges))
+                self._bindings = await read_bindings(run, self._prefix, self._marks, list(exchanges))
                 return since
         return {None: min(delivered.values())}  # so that no worker with a rate limit is taken to be deaf

@@ -1,16 +1,20 @@
-"""Finds out for `config check` whether a factory could hear the heartbeats of Celery's workers."""
+"""Finds out for `config check` whether a factory could hear Celery's workers, and see all their tasks."""
 
 from __future__ import annotations
 
 import asyncio
+import json
+import re
 import time
 from contextlib import suppress
 from functools import partial
+from typing import Any
 
 from redis.exceptions import NoPermissionError, RedisError, ResponseError
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
-from vacnet.brokers.redis_connection import RedisConnection, is_busy
+from vacnet.brokers.redis_connection import Command, RedisConnection, is_busy
+from vacnet.brokers.redis_layouts import separators
 from vacnet.brokers.redis_sentinel import make_link
 from vacnet.brokers.workers.celery import is_not_json, subscribe
 from vacnet.brokers.workers.subscription import Subscription
@@ -21,6 +25,7 @@ from vacnet.problems import Problem, ProblemError
 LISTEN_SECONDS = 2.5
 """Workers send a heartbeat every two seconds, unless they are told otherwise."""
 FETCH_SECONDS = 0.05
+BINDINGS_MAX = 100
 
 _FORBIDDEN = Problem(
     "queue.no-subscribe",
@@ -67,9 +72,32 @@ async def _listen(subscription: Subscription, queue: Queue, server: Server, ca_f
 
 async def _has_workers(queue: Queue, server: Server, ca_file: str) -> bool:
     """Each worker binds a queue for remote control, and removes that when it exits."""
+    return await _run(server, ca_file, ("EXISTS", f"{queue.prefix}_kombu.binding.celery.pidbox")) == [1]
+
+
+async def why_priorities_hidden(queue: Queue, server: Server, ca_file: str) -> Problem | None:
+    """Compare `sep` with the queues' bindings, which by default are a name, `sep` twice, and that name."""
+    names, found = queue.names(), set[str]()
+    with suppress(RedisError, ProblemError, OSError):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            asked = (("SRANDMEMBER", f"{queue.prefix}_kombu.binding.{name}", BINDINGS_MAX) for name in names)
+            for name, bindings in zip(
+                map(re.escape, names), await _run(server, ca_file, *asked), strict=True
+            ):
+                texts = (one.decode(errors="replace") for one in bindings)
+                found |= {
+                    fit[1] for text in texts if (fit := re.fullmatch(rf"{name}(.{{1,9}})\1{name}", text))
+                }
+    if not found or not found.isdisjoint(separators(queue)):
+        return None
+    text = "tasks with a priority are not counted, because the application uses another sep"
+    return Problem("queue.other-sep", text, f"set sep = {json.dumps(min(found))} in `queue`")
+
+
+async def _run(server: Server, ca_file: str, *commands: Command) -> list[Any]:
     link = await HangSafeReader().run("the queue's certificates", partial(make_link, server, ca_file))
     redis = RedisConnection(link, int(server.database))
     try:
-        return await redis.run(("EXISTS", f"{queue.prefix}_kombu.binding.celery.pidbox")) == [1]
+        return await redis.run(*commands)
     finally:
         redis.abort()

@@ -58,18 +58,21 @@ class QueueChecks:
             problems = list(failover.problems(with_outages=True))  # a misspelt address looks like an outage
         finally:
             await counter.close()
-        return problems + await self._check_heartbeats(target, failover.queue, failover.in_use.server)
+        return problems + await self._check_celery(target, failover.queue, failover.in_use.server)
 
-    async def _check_heartbeats(self, target: Target, queue: Queue, server: Server) -> list[Problem]:
-        if not (
-            target.is_long_running and queue.kind is QueueKind.CELERY and server.service is Service.REDIS
-        ):
+    async def _check_celery(self, target: Target, queue: Queue, server: Server) -> list[Problem]:
+        if not (queue.kind is QueueKind.CELERY and server.service is Service.REDIS):
             return []
-        from vacnet.brokers.workers.celery_check import why_unheard  # most sites need no client of Redis
+        from vacnet.brokers.workers import celery_check  # most sites need no client of Redis
 
-        listen = partial(why_unheard, queue, server, self._ca_file)
-        problem = await self._listening.run((server.url, queue.prefix), listen)
-        return [with_effect(problem, UNSEEN)] if problem else []
+        hidden = await celery_check.why_priorities_hidden(queue, server, self._ca_file)
+        problems = [hidden] if hidden else []
+        listen = partial(celery_check.why_unheard, queue, server, self._ca_file)
+        if target.is_long_running and (
+            unheard := await self._listening.run((server.url, queue.prefix), listen)
+        ):
+            problems.append(with_effect(unheard, UNSEEN))
+        return problems
 
     async def find_uncounted(self, targets: Sequence[Target]) -> list[tuple[Target, Problem]]:
         counted = [self._counted[one.name] for one in targets if one.name in self._counted]
