@@ -10,7 +10,7 @@ from tests.integration.queues.applications import KINDS, Application, kill
 from tests.integration.queues.brokers import Redis
 from tests.integration.queues.reporting import NAME, in_host
 from tests.integration.queues.test_redis import PROGRAMS, RIGHTS, add_user, tls_url
-from vacnet.agent.workers.news import WorkerReport
+from vacnet.agent.workers.news import Results, WorkerReport
 from vacnet.brokers.workers import celery, registries, source, subscription
 from vacnet.cli.checks.queues import QueueChecks
 
@@ -50,7 +50,9 @@ async def test_each_machine_reports_its_own_jobs_beside_a_foreign_worker(site, r
     site.wait(app.started, "the foreign worker is busy")
     first, _ = host.start()
     done, failed = {"celery": (0, None), "rq": (0, 0), "sidekiq": (None, None)}[kind]
-    assert await host.until(first) == WorkerReport(uuid=first.spec.uuid, running=0, done=done, failed=failed)
+    results = Results(0, 0) if kind == "rq" else None
+    idle = WorkerReport(uuid=first.spec.uuid, running=0, done=done, failed=failed, results=results)
+    assert await host.until(first) == idle
     long = app.submit(HOUR)
     await host.until(first, running=1, done=done)
     second = host.start_without_sandbox("wn01-04.example.org")
