@@ -255,6 +255,12 @@ def test_a_broker_that_the_host_cannot_reach_leaves_the_workers_running(imported
     assert (target.queue, target.min_machines_running, "# queue = " in imported.text) == (None, 1, True)
 
 
+@pytest.mark.parametrize(("more", "master"), [({"REDIS_MASTER_NAME": "main"}, "main"), ({}, None)])
+def test_a_queue_behind_sentinel_is_enabled_if_the_masters_name_is_known(imported, more, master):
+    target = imported(INSIDE | {"environment": {"BROKER_URL": "sentinel://a;sentinel://b", **more}})
+    assert (target.queue and target.queue.master_name, "master_name = " in imported.text) == (master, True)
+
+
 # --- what is said -----------------------------------------------------------------------------------
 
 

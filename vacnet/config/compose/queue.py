@@ -12,7 +12,7 @@ from vacnet.config.compose.draft import HOST_ONLY, Disabled, Draft, literal
 from vacnet.config.compose.network import published_address, service_called
 from vacnet.config.compose.worker_command import Worker, only_broker, recognise
 from vacnet.config.program import without_password
-from vacnet.config.queue import QUEUE, Queue, QueueKind, Server
+from vacnet.config.queue import QUEUE, QueueKind, Server, Service, parse_server
 from vacnet.config.schedulers import is_scheduler
 from vacnet.config.values import RefusedError
 
@@ -52,7 +52,9 @@ def _propose_queue(draft: Draft, worker: Worker) -> bool:
             literal(worker.names[0]) if len(worker.names) == 1 else list(map(literal, worker.names))
         )
     try:
-        servers = Queue(kind=worker.kind, url=url).servers()
+        servers = tuple(
+            parse_server("url", one.strip(), tuple(Service)) for one in re.split(r";(?=\s*[a-z+]+://)", url)
+        )
     except RefusedError:
         return False
     url, is_usable = _address_for_host(draft, url, servers)
@@ -60,7 +62,7 @@ def _propose_queue(draft: Draft, worker: Worker) -> bool:
     table["url"] = draft.reference(url, "VACNET_QUEUE_URL") if has_variable else literal(url)
     if url.startswith("sentinel"):
         is_usable &= _add_master_name(draft, table)
-    if not QUEUE.accepts(table):
+    if not QUEUE.accepts(table | {"url": literal(url)}):
         return False
     draft.options["queue"] = table if is_usable else Disabled(table)
     if is_usable and re.fullmatch("[1-9][0-9]{0,2}", worker.concurrency):
