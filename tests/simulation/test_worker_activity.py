@@ -186,9 +186,10 @@ def test_busy_workers_that_are_unhealthy_do_not_leave_as_surplus():
     assert not asked(run, NOT_NEEDED)
 
 
-def test_a_solo_worker_stays_during_a_long_job_without_a_warning(monkeypatch):
+@pytest.mark.parametrize("program", ["command =", 'root_image = "shop"\nentrypoint ='])
+def test_a_solo_worker_stays_during_a_long_job_without_a_warning(monkeypatch, program):
     change_reports(monkeypatch, is_silent=True, running=0)
-    run = site(jobs((10, 1), (1000, 1)), 'command = "celery worker -P solo"\nmax_machines_running = 1\n')
+    run = site(jobs((10, 1), (1000, 1)), f'{program} "celery worker -P solo"\nmax_machines_running = 1\n')
     assert warnings(with_lengths(run, 3000, 1).until(1200)) == []
     assert not run.asked_to_leave
 

@@ -135,7 +135,7 @@ def _check_long_running(target: Target) -> Iterator[_Found]:
         )
         remedy = "set queue, work_command or min_machines_running, or set idle_seconds to 0"
         yield ("idle_seconds", "queue", "work_command"), Problem("target.idle-needs-count", text, remedy)
-    if KIND_OF_MODEL[target.machine_model] == "VM" and not target.command:
+    if KIND_OF_MODEL[target.machine_model] == "VM" and not target.command_line:
         text = "idle_seconds is set, but vacnet cannot send a signal to a worker in a virtual machine"
         remedy = "set idle_seconds to 0, or run the worker as a process or container"
         yield ("idle_seconds", "machine_model"), Problem("target.idle-on-vm", text, remedy)

@@ -14,6 +14,8 @@ from vacnet.config.queue import Queue
 from vacnet.config.values import Check, RefusedError
 from vacnet.config.variables import NAME, VALUE_MAX
 
+COMMAND_OPTIONS = ("entrypoint", "command", "worker_health_command")
+"""Their arguments may be secret."""
 WORDS_MAX = 256
 _OPERATOR = re.compile(r"&&|\$\(|`|(?:^|\s)(?:\|\|?|[12&]?>>?(?:&[12])?|<)|[;&](?=\s|$)")
 """What only a shell understands. Inside a word, most of these are meant as they are, as in an address."""
@@ -123,7 +125,7 @@ def without_secrets(options: Mapping[str, object]) -> dict[str, object]:
     public = dict(options)
     if isinstance(environment := options.get("environment"), Mapping):
         public["environment"] = dict.fromkeys(environment, "")
-    for option in ("entrypoint", "command", "worker_health_command"):
+    for option in COMMAND_OPTIONS:
         if isinstance(command := options.get(option), tuple):
             public[option] = tuple(map(without_password, command))
     if isinstance(queue := options.get("queue"), Queue):

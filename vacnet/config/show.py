@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from vacnet.config.file_problems import Place
 from vacnet.config.model import Target
 from vacnet.config.options import FILE_SECTIONS, HOST_SETTINGS, OPTIONS, PIPE_SETTINGS, SIZES, dotted_key
+from vacnet.config.program import COMMAND_OPTIONS
 from vacnet.config.queue import Queue
 from vacnet.config.reader import SECRET_FORMS
 from vacnet.config.settings import HostDefaults
@@ -86,7 +87,7 @@ def _without_secrets(setting: Setting, value: object) -> object:
         return value.without_secrets().as_table()
     if setting.key == "environment" and isinstance(value, Mapping):
         return dict.fromkeys(value, HIDDEN)
-    if setting.key in {"entrypoint", "command"} and isinstance(value, tuple):
+    if setting.key in COMMAND_OPTIONS and isinstance(value, tuple):
         return (value[0], HIDDEN) if value[1:] else value
     if not isinstance(value, str) or not value:
         return value

@@ -57,6 +57,8 @@ TARGET = Target(
     user_data="https://example.org/?token=geheim",
     user_data_options={"password": "geheim"},
     work_command="/bin/count --password geheim",
+    entrypoint=("/worker", "geheim"),
+    worker_health_command=("/check", "geheim"),
 )
 WHISPERED = (SECRET, OTHER, b"geheim")
 

@@ -62,7 +62,9 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
         if worker.activity.running is None:
             old = self.space.old
             is_expected = old.did_report and old.silent <= old.reporting
-            is_excused = explains_no_reports(worker.definition.command) and not worker.activity.has_reported
+            is_excused = (
+                explains_no_reports(worker.definition.command_line) and not worker.activity.has_reported
+            )
             return Concern.NO_REPORT if is_expected and not is_excused else Concern.NONE
         return Concern.NO_JOBS if self._is_passed_over(worker, old_jobs_before) else Concern.NONE
 

@@ -212,6 +212,6 @@ class Leaving(msgspec.Struct):
         self.target.local.ask_to_leave(machine, self.now)
         self.target.space.mark_changed()
         self.due = self.now
-        is_heard = machine.activity.has_reported or explains_no_reports(machine.definition.command)
+        is_heard = machine.activity.has_reported or explains_no_reports(machine.definition.command_line)
         hangs = not is_heard and self.target.watch.is_readable
         return AskToLeave(machine.uuid, self.now, "", reason, by_signal=True, hangs_at_start=hangs)

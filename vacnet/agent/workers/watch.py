@@ -133,7 +133,7 @@ class WorkerWatch(msgspec.Struct):
 
 def _understood(report: WorkerReport | None, machine: OwnMachine) -> WorkerReport | None:
     """Celery's `-P solo` is silent while it runs a job."""
-    if report and report.is_silent and _SOLO.search(" ".join(machine.definition.command)):
+    if report and report.is_silent and _SOLO.search(" ".join(machine.definition.command_line)):
         return replace(report, is_silent=False, running=1)
     return report
 

@@ -69,7 +69,7 @@ async def find_uncounted(
     texts = (
         text
         for one in others
-        for text in (one.work_command, *one.command, *(one.queue.name if one.queue else ()))
+        for text in (one.work_command, *one.command_line, *(one.queue.name if one.queue else ()))
     )
     mentioned = {word for text in texts for word in re.findall(r"[\w.-]+", text)}
     found = await asyncio.gather(*(_search(idle, counted, mentioned, ca_file) for idle in groups.values()))

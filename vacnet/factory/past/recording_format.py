@@ -40,6 +40,7 @@ import msgspec
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import DatagramReceived, Effect, Event, KeysChanged, Send
 from vacnet.config.model import Target
+from vacnet.config.program import COMMAND_OPTIONS
 from vacnet.config.queue import Queue
 from vacnet.gossip.messages import Address
 from vacnet.gossip.security import CipherError, KeyRing, key_id
@@ -155,7 +156,8 @@ class _Pickler(pickle.Pickler):
         kind, fields = type(value), msgspec.structs.asdict(value)
         if isinstance(value, Target):
             hidden = {"work_command": "..." if value.work_command else "", "known_digest": value.digest()}
-            fields |= {"command": value.command[:1], "user_data": "..." if value.user_data else ""}
+            fields |= {option: fields[option] and fields[option][:1] for option in COMMAND_OPTIONS}
+            fields |= {"user_data": "..." if value.user_data else ""}
             kind, fields = RecordedTarget, {**fields, **_LEFT_OUT, **hidden}
         elif isinstance(value, Queue):
             fields = msgspec.structs.asdict(value.without_secrets())

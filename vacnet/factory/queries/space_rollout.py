@@ -170,7 +170,7 @@ class RolloutQuery(msgspec.Struct):
             problem_on=troubled,
             problem_machine=answers[troubled].machine if troubled else "",
             waits_for=max((row.waits_for for row in counts[0]), default=Concern.NONE).word,
-            lacks_task_events=target is not None and lacks_task_events(target.definition.command),
+            lacks_task_events=target is not None and lacks_task_events(target.definition.command_line),
             left_on=names_of(
                 one for one, row in rows if row and row.machines_running + row.machines_starting
             ),
