@@ -10,7 +10,7 @@ _SCHEDULERS = (
     r"rqscheduler|rq cron|rqcron|taskiq scheduler|airflow scheduler|periodiq",
 )
 _WORKERS = {
-    r"celery( .*)? worker( .*)? (-[ED]*B[ED]*|--beat)": "remove -B (--beat) and run `celery beat`",
+    r"celery( .*)? worker( .*)? (-[ED]*B\S*|--beat)": "remove -B (--beat) and run `celery beat`",
     r"(huey_consumer(\.py)?|run_huey)(?!.* (-n|--no-periodic)(?![\w-]))": (
         "add --no-periodic and, if you have periodic tasks, run one consumer without it"
     ),

@@ -92,13 +92,16 @@ def test_an_override_file_is_read_with_the_directory_and_otherwise_named(run, tm
         ("services:\n  worker: [\n", "worker", Exit.BAD_SETTINGS),
         ("services:\n  worker:\n    imgae: a\n", "worker", Exit.BAD_SETTINGS),
         (PROJECT, "wroker", Exit.NO_INPUT),
+        (PROJECT.replace("b.env", "open.env"), "worker", Exit.BAD_SETTINGS),
     ],
-    ids=["syntax", "key", "service"],
+    ids=["syntax", "key", "service", "variables"],
 )
 def test_a_broken_file_or_a_wrong_service_gets_an_error_and_writes_nothing(
     run, tmp_path, text, service, exit_code
 ):
     (tmp_path / "compose.yaml").write_text(text)
+    (tmp_path / "open.env").write_text('PASSWORD="hunter2\n')
     done = run("compose.yaml", service)
+    assert "hunter2" not in done.stderr
     assert (done.returncode, list((tmp_path / "etc/conf.d").iterdir())) == (exit_code, [])
     wording.check(done.stderr.replace(str(tmp_path), ""))

@@ -18,6 +18,7 @@ from vacnet.machines.environment import read_launch, read_variables
 
 REDIS = {"image": "redis", "networks": {"default": None}}
 PUBLISHED = REDIS | {"ports": [{"target": 6379, "published": "16379", "protocol": "tcp"}]}
+ANONYMOUS = {"type": "volume", "target": "/app/node_modules"}
 OUTSIDE = "redis://:hunter2@redis.example.org"
 
 
@@ -75,10 +76,9 @@ def imported(vacnet, tmp_path):
         ({"gpus": [{"count": 2}]}, {"gpus": 2}),
         ({"network_mode": "host"}, {"docker_network": "host"}),
         ({"networks": {"default": None}}, {"docker_network": "shop_default"}),
-        (
-            {"tmpfs": ["/run:size=1m"], "volumes": [{"type": "volume", "target": "/a/"}]},
-            {"tmp_binds": ("/a", "/run")},
-        ),
+        ({"tmpfs": ["/run:size=1m"]}, {"tmp_binds": ("/run",)}),
+        ({"entrypoint": [""], "command": ["d"]}, {"entrypoint": ()}),
+        ({"entrypoint": ["/a"], "command": []}, {"command_line": ("/a",)}),
         ({"security_opt": ["no-new-privileges:true"]}, {"allow_new_privileges": False}),
         (
             {"healthcheck": {"test": ["CMD-SHELL", "echo $$$$"], "interval": "5s", "start_period": "2m0s"}},
@@ -121,6 +121,8 @@ def test_volumes_and_secrets_become_mounts_under_the_engines_names(imported):
         ({"healthcheck": {"test": ["CMD", "true"], "retries": 5}}, ["healthcheck.retries"], False),
         ({"networks": {"default": {"aliases": ["a"]}}}, ["networks.default.aliases"], False),
         ({"environment": {"FROM_SHELL": None}}, ["environment.FROM_SHELL"], False),
+        ({"volumes": [ANONYMOUS]}, ["volumes.0"], False),
+        ({"volumes": [ANONYMOUS, {"type": "bind", "source": "/srv", "target": "/app"}]}, ["volumes.0"], True),
         ({"privileged": True}, ["privileged"], True),
         ({"of_the_future": {"restart": 1}}, ["of_the_future"], True),
         ({"network_mode": "service:redis"}, ["network_mode"], True),
@@ -198,7 +200,11 @@ def test_text_from_the_project_cannot_add_settings(imported):
         ("celery -A a worker", "CELERY_BROKER_URL", "celery", ("celery",), 2),
         ("celery -A a worker -Q a", "CACHE_URL", "celery", ("a",), 2),
         ("/start-worker.sh", "APP_CELERY_BROKER_URL", "celery", ("celery",), 2),
-        ("celery worker", "AIRFLOW__CELERY__BROKER_URL", "celery", ("default",), 0),
+        ("celery worker", "AIRFLOW__CELERY__BROKER_URL", "celery", ("default",), 2),
+        ("celery worker -q a", "AIRFLOW__CELERY__BROKER_URL", "celery", ("a",), 0),
+        ("sh|-c|celery worker -Q $$IN_IMAGE", "BROKER_URL", "celery", ("celery",), 2),
+        ("sh|-c|celery worker -Q a & celery worker -Q b", "BROKER_URL", "celery", ("a",), 2),
+        ("sh|-c|rq worker \\\n high >> /log 2>&1\necho ended", "RQ_REDIS_URL", "rq", ("high",), 0),
         (f"rq worker -s high --url {OUTSIDE} --name=a low", "OTHER", "rq", ("high", "low"), 0),
         ("manage.py rqworker high", "REDIS_URL", "rq", ("high",), 2),
         ("dramatiq app -Q a b --threads 2", "REDIS_URL", "dramatiq", ("a", "b"), 2),
@@ -224,7 +230,6 @@ def test_a_queue_is_proposed_and_a_guess_keeps_the_workers(imported, command, va
         ("node worker.js", {"REDIS_URL": OUTSIDE}),
         ("celery worker -Q a", {"BROKER_URL": "sqs://"}),
         ("celery worker -Q a", {"ONE": OUTSIDE, "OTHER": "redis://other"}),
-        ("/start-celery-beat.sh", {"CELERY_BROKER_URL": OUTSIDE}),
     ],
 )
 def test_without_a_recognisable_queue_the_number_of_workers_is_fixed(imported, command, variables):
@@ -232,9 +237,43 @@ def test_without_a_recognisable_queue_the_number_of_workers_is_fixed(imported, c
     assert (target.queue, target.min_machines_running) == (None, 1)
 
 
-def test_a_worker_with_a_scheduler_runs_exactly_once(imported):
-    target = imported({"command": ["celery", "worker", "-Qa", "-B"], "environment": {"BROKER_URL": OUTSIDE}})
-    assert (target.min_machines_running, target.max_machines_running) == (1, 1)
+def test_a_service_that_only_shares_the_workers_variables_gets_no_queue(imported):
+    imported.write(
+        {}, redis=REDIS | {"command": ["triggerer"], "environment": {"CELERY_BROKER_URL": OUTSIDE}}
+    )
+    assert imported.run(service="redis").returncode == Exit.OK
+    assert load_config(imported.etc).settings.targets[0].queue is None
+
+
+def test_a_broker_in_separate_variables_is_put_together(imported):
+    variables = {"REDIS_HOST": "redis.example.org", "REDIS_PASSWORD": "hunter2/"}
+    target = imported({"command": ["sidekiq"], "environment": variables})
+    (server,) = target.queue.expanded(read_variables(target)).servers()
+    assert (server.host, server.password, "hunter2" in imported.text) == (*variables.values(), False)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ["celery", "worker", "-Qa", "-Bl", "info"],
+        ["sh", "-c", "celery worker -Qa \\\n -B"],
+        ["/start-celerybeat.sh"],
+    ],
+)
+def test_a_scheduler_runs_exactly_once_and_waits_for_the_old_one_to_be_stopped(imported, command):
+    target = imported({"command": command, "environment": {"CELERY_BROKER_URL": OUTSIDE}})
+    assert (target.min_machines_running, target.max_machines_running, target.target_share) == (1, 1, 0)
+
+
+def test_a_service_that_is_turned_off_stays_off(imported):
+    assert imported({"deploy": {"replicas": 0}}).target_share == 0
+
+
+@pytest.mark.parametrize(
+    ("address", "share"), [("http://worker:5679", 0), ("worker", 1), ("http://workers", 1)]
+)
+def test_a_worker_that_another_service_connects_to_is_held(imported, address, share):
+    assert imported({}, redis=REDIS | {"environment": {"A": address}}).target_share == share
 
 
 INSIDE = {

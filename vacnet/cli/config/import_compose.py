@@ -125,13 +125,14 @@ def _write_all(texts: Mapping[Path, str]) -> None:
 
 def _next_steps(draft: Draft, file: Path, *, has_settings: bool) -> str:
     service, to, steps = shlex.quote(draft.service.name), file.parent.parent, []
+    project = shlex.quote(draft.project.name)
     if not has_settings:
         steps.append(f"vacnet config init{config_flag(to)}     # this host has no settings yet")
     if draft.is_blocked:
         steps.append(f"edit {shell_path(file)}     # no worker starts until you set target_share = 1")
     steps += [
         f"vacnet config check{config_flag(to)}",
-        f"docker compose stop --timeout 3600 {service}     # each old worker may finish its job",
+        f"docker compose -p {project} stop --timeout 3600 {service}     # lets jobs finish",
         f"remove {service} from the Compose file, or `docker compose up` starts it again",
     ]
     return "\n  ".join(["Next:", *steps])

@@ -26,6 +26,8 @@ _ELSEWHERE = (
     "run `docker compose config --format json >project.json` on another computer, and import that file"
 )
 _WARNING = re.compile(r'level=warning msg="(.*)"')
+_ENVIRONMENT_LINE = re.compile(r"(failed to read .*?: line [0-9]+): .*")
+"""Compose goes on to quote the line, which may have a password."""
 _UNSET = re.compile(r'The \\"(\w+)\\" variable is not set')
 
 
@@ -58,6 +60,7 @@ def render(paths: Sequence[Path], *, all_profiles: bool = False) -> Rendered:
         lines = done.stderr.decode(errors="replace").splitlines()
         if done.returncode:
             said = shorten(without_password(" ".join(line for line in lines if not _WARNING.search(line))))
+            said = _ENVIRONMENT_LINE.sub(r"\1 is not valid", said)
             text = f"Compose cannot read {' and '.join(map(str, paths))}: {said}"
             remedy = "correct this until `docker compose config` works; nothing was written"
             raise CommandError("compose.invalid", text, remedy, exit_code=Exit.BAD_SETTINGS)
@@ -107,8 +110,8 @@ def _find_compose() -> Sequence[str]:
 def _unset_variables(lines: Sequence[str]) -> list[Problem]:
     if not (names := sorted({found[1] for found in map(_UNSET.search, lines) if found})):
         return []
-    text = f"Compose has inserted an empty string for {', '.join(names)}, which is not set here"
-    remedy = "if the worker needs a value, correct the new files; note that sudo drops your shell's variables"
+    text = f"Compose has inserted an empty string for {', '.join(names)}, somewhere in the project"
+    remedy = "if this service uses such a variable, correct the new files; sudo drops your shell's variables"
     return [Problem("compose.variable-not-set", text, remedy)]
 
 

@@ -71,15 +71,16 @@ def _convert_variables(draft: Draft) -> None:
 
 def _convert_program(draft: Draft) -> None:
     service = draft.service
-    for key in ("entrypoint", "command"):
-        words = service.take(key, kind=list[str])
-        if words:
-            draft.set((key,), key, [_without_secrets(draft, word) for word in words])
-        elif words == [] and key == "entrypoint" and service.items("command"):
-            draft.set((key,), key, [])
-        elif words == []:
-            text = "vacnet cannot remove this from the image without a command that replaces it"
-            draft.note((key,), NOT_CARRIED, text, 'set entrypoint = "" and a complete command', blocks=True)
+    entrypoint, command = (service.take(key, kind=list[str]) for key in ("entrypoint", "command"))
+    entrypoint = [] if entrypoint == [""] else entrypoint
+    if [] in (entrypoint, command) and not (entrypoint or command):
+        key = "entrypoint" if entrypoint == [] else "command"
+        text = "vacnet cannot remove this from the image without a command that replaces it"
+        draft.note((key,), NOT_CARRIED, text, 'set entrypoint = "" and a complete command', blocks=True)
+    elif entrypoint is not None:
+        draft.set(("entrypoint",), "entrypoint", [_without_secrets(draft, word) for word in entrypoint])
+    if command:
+        draft.set(("command",), "command", [_without_secrets(draft, word) for word in command])
     if directory := service.take("working_dir", kind=str):
         draft.set(("working_dir",), "working_directory", literal(directory))
     draft.set(("user",), "container_user", service.take("user", kind=str) or None)
@@ -121,6 +122,10 @@ def _convert_health_check(draft: Draft) -> None:
         draft.note((key,), NOT_CARRIED, text, "set worker_health_command to a check that suits the worker")
     elif test:
         draft.set((key, "test"), "worker_health_command", list(map(literal, test)))
+        text = "unlike Compose, vacnet replaces a worker that keeps failing this check"
+        draft.note(
+            (key,), CHANGED, text, "make sure that a busy worker passes it, also while the broker is down"
+        )
         draft.set((key, "interval"), "worker_health_seconds", _seconds(draft, key, "interval"))
     if (start := _seconds(draft, key, "start_period") or 0) > FIZZLE_SECONDS:
         draft.set((key, "start_period"), "fizzle_seconds", start)

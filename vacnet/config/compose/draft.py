@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import textwrap
+from itertools import starmap
 
 import msgspec
 
@@ -86,12 +87,13 @@ class Draft:
 
     def notes_text(self) -> str:
         """Return the notes as lists under headings, the most urgent first."""
-        groups: dict[str, list[str]] = {_TO_DO: [], _ON_THIS_HOST: [], _OTHERS: []}
+        groups: dict[str, dict[str, list[str]]] = {_TO_DO: {}, _ON_THIS_HOST: {}, _OTHERS: {}}
         for note in self.notes:
-            key = note.key.removeprefix(self.service.dotted(())).lstrip(".")
             heading = _TO_DO if note.fatal else _ON_THIS_HOST if note.code == HOST_ONLY else _OTHERS
-            groups[heading].append(_list_item(f"{key}: {note.message}" if key else note.message))
-        return "\n".join("\n".join([heading, *items, ""]) for heading, items in groups.items() if items)
+            key = note.key.removeprefix(self.service.dotted(())).lstrip(".")
+            groups[heading].setdefault(note.message, []).append(key)
+        lists = {heading: list(starmap(_list_item, keys.items())) for heading, keys in groups.items() if keys}
+        return "\n".join("\n".join([heading, *items, ""]) for heading, items in lists.items())
 
     def settings_text(self, name: str) -> str:
         """Return the settings file. It has the notes too, because a terminal's output is soon gone."""
@@ -111,7 +113,8 @@ def literal(text: str) -> str:
     return text.replace("$", "$$")
 
 
-def _list_item(text: str) -> str:
+def _list_item(message: str, keys: list[str]) -> str:
+    text = f"{', '.join(keys)}: {message}" if any(keys) else message
     return textwrap.fill(
         f"- {clean(text)}", _WIDTH, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+import re
 
 from vacnet.config.compose.draft import NOT_CARRIED, Draft
 from vacnet.config.compose.project import KeyPath, Service
@@ -100,11 +100,22 @@ def name_left_over(draft: Draft) -> None:
     for path in draft.service.left():
         text, remedy, blocks = _advice(path)
         draft.note(path, NOT_CARRIED, text, remedy, blocks=blocks)
-    for other in (Service(draft.project, name) for name in draft.project.services):
-        needs: dict[str, Any] = other.look("depends_on", kind=dict) or {}
-        if draft.service.name in needs:
-            text = f"the service {other.name} depends on this one, and vacnet runs no companion containers"
-            draft.note((), "compose.needed", text, f"remove that dependency if you can; otherwise, {_KEEP}")
+    for name in sorted(draft.project.services.keys() - {draft.service.name}):
+        _note_user(draft, Service(draft.project, name))
+
+
+def _note_user(draft: Draft, other: Service) -> None:
+    """Say if another service needs the imported one."""
+    name = draft.service.name
+    variables = other.look("environment", kind=dict[str, str | None]) or {}
+    address = re.compile(rf"(?:://|@){re.escape(name)}(?:[:/]|$)|^{re.escape(name)}:[0-9]+$")
+    if any(address.search(value or "") for value in variables.values()):
+        text = f"the service {other.name} connects to {name}, but vacnet's workers have no such name"
+        remedy = f"vacnet runs no companion containers, so {_KEEP}"
+        draft.note((), "compose.needed", text, remedy, blocks=True)
+    elif name in (other.look("depends_on", kind=dict) or ()):
+        text = f"the service {other.name} depends on this one"
+        draft.note((), "compose.needed", text, f"remove {name} from its depends_on")
 
 
 def _advice(path: KeyPath) -> tuple[str, str, bool]:

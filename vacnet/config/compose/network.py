@@ -44,11 +44,17 @@ def convert_network(draft: Draft) -> None:
         "to run workers on other hosts, publish the ports that they need, use those addresses in their "
         "variables, and remove network",
     )
-    for other in joined.keys() - {chosen}:
+    for other in sorted(joined.keys() - {chosen}):
         service.take("networks", other, kind=object)
         cut_off = f", and {network.name} has no access to the outside" if network.internal else ""
         text = f"a worker can join only one network{cut_off}"
-        remedy = "in Compose, put all services that the worker needs on one network, and name that in network"
+        outside = (
+            ", ".join(name for name in needed if other not in needed[name]) or "every service that it needs"
+        )
+        remedy = (
+            f"if the worker needs {other} too, add that network to {outside} in Compose, and set "
+            f'network = "{DOCKER_NETWORK}{declared[other].name}"'
+        )
         draft.note(("networks", other), NOT_CARRIED, text, remedy, blocks=True)
 
 

@@ -29,6 +29,8 @@ class Declared(msgspec.Struct, frozen=True):
     """What the engine calls it."""
     internal: bool = False
     file: str = ""
+    driver: str = ""
+    driver_opts: dict[str, Any] = {}
 
 
 class Project(msgspec.Struct, frozen=True):

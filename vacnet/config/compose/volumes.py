@@ -22,7 +22,7 @@ def convert_volumes(draft: Draft, opens_engine: OpensEngine) -> None:
     mounts = [(path, _volume(draft, path)) for path in service.items("volumes")]
     mounts += [(path, _file(draft, path)) for section in _FOLDERS for path in service.items(section)]
     for path in service.items("tmpfs"):
-        _empty_directory(draft, path, (service.take(*path, kind=str) or "").partition(":")[0], in_memory=True)
+        _in_memory(draft, path, (service.take(*path, kind=str) or "").partition(":")[0])
     local = []
     for path, mount in mounts:
         if mount is None:
@@ -53,20 +53,44 @@ def _volume(draft: Draft, path: KeyPath) -> TargetMount | None:
     service.take(*path, "consistency", kind=object)  # it means nothing on Linux
     service.take(*path, "bind", "create_host_path", kind=object)  # `config check` names a missing source
     if not source:
-        _empty_directory(draft, path, inside, in_memory=kind == "tmpfs")
+        (_in_memory if kind == "tmpfs" else _anonymous)(draft, path, inside)
         return None
     if (label := service.take(*path, "bind", "selinux", kind=str)) == "Z":
         text = "Z becomes z, because several workers on a host share the files"
         draft.note(path, CHANGED, text, "remove z if other containers must not be able to use them")
-    source = posixpath.normpath(source) if kind == "bind" else draft.project.declared("volumes", source).name
+    source = posixpath.normpath(source) if kind == "bind" else _volume_name(draft, path, source)
     return TargetMount(source, inside, read_only, relabels=bool(label))
 
 
-def _empty_directory(draft: Draft, path: KeyPath, inside: str, *, in_memory: bool) -> None:
+def _volume_name(draft: Draft, path: KeyPath, key: str) -> str:
+    volume = draft.project.declared("volumes", key)
+    if volume.driver_opts or volume.driver not in {"", "local"}:
+        text = f"vacnet does not pass on the driver and options of the volume {volume.name}"
+        draft.note(
+            path, HOST_ONLY, text, "create the volume with them on each host, before workers start there"
+        )
+    return volume.name
+
+
+def _in_memory(draft: Draft, path: KeyPath, inside: str) -> None:
     draft.append(path, "tmp_binds", posixpath.normpath(inside))
-    if in_memory:
-        text = "each worker gets an empty directory there, but on disk and not in memory"
-        draft.note(path, CHANGED, text, "use /dev/shm for files that must stay in memory")
+    text = "each worker gets an empty directory there, but on disk and not in memory"
+    draft.note(path, CHANGED, text, "use /dev/shm for files that must stay in memory")
+
+
+def _anonymous(draft: Draft, path: KeyPath, inside: str) -> None:
+    """Such a volume begins with the image's files, which is why people put one inside another mount."""
+    service = draft.service
+    others = (
+        service.look(*other, "target", kind=str) or "" for other in service.items("volumes") if other != path
+    )
+    if any(inside.startswith(f"{posixpath.normpath(other)}/") for other in others):
+        text = f"vacnet has no anonymous volumes, so another mount hides the image's files in {inside}"
+        remedy = f'add a named volume to mounts, as in "NAME:{inside}", or remove the outer mount'
+        draft.note(path, NOT_CARRIED, text, remedy, blocks=True)
+    else:
+        text = f"vacnet has no anonymous volumes, so the files in {inside} are lost when a worker ends"
+        draft.note(path, NOT_CARRIED, text, "mount a named volume there if they must be kept")
 
 
 def _file(draft: Draft, path: KeyPath) -> TargetMount | None:

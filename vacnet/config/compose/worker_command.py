@@ -5,14 +5,17 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from itertools import pairwise, takewhile
+from itertools import groupby, pairwise, takewhile
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.config.queue import QueueKind
 from vacnet.config.variables import VariableError, expand
 
-_BROKER = re.compile(r"(rediss?|valkeys?|amqps?|pyamqp|sentinel)://")
+_OPERATOR = re.compile(r"[&|;()<>]+")
+_REDIRECTION = re.compile(r"(?<!\S)[0-9&]?>>?&?\s*[^\s;&|]+")
+_BROKER_VARIABLE = r".*CELERY_*BROKER(_URL)?"
 _RQ_FLAGS = frozenset(
     {"-b", "--burst", "-s", "--with-scheduler", "-v", "--verbose", "-q", "--quiet"}
     | {"--disable-job-desc-logging", "-d", "--disable-default-exception-handler"}
@@ -27,28 +30,12 @@ class Worker(msgspec.Struct, frozen=True):
     url: str = ""
     names: tuple[str, ...] = ()
     concurrency: str = ""
+    has_timeout: bool = False
+    is_plain: bool = True
+    """The command runs this one worker, and its arguments are all known."""
 
 
-def recognise(command: Sequence[str], variables: Mapping[str, str]) -> Worker | None:
-    words = _words(command, variables)
-    line = " ".join(words)
-    for pattern, read in _LIBRARIES.items():
-        if found := re.search(pattern, line):
-            program = line[: found.start()].count(" ")
-            arguments = takewhile(lambda word: word not in {"&&", "||", ";", "|", "&"}, words[program + 1 :])
-            return read(list(arguments), variables)
-    has_broker = _variable(variables, r".*CELERY_*BROKER(_URL)?")
-    return _celery([], variables) if has_broker and not re.search("beat|flower", line) else None
-
-
-def only_broker(variables: Mapping[str, str]) -> str:
-    """Return the address that is most likely the broker's; empty if several are equally likely."""
-    urls = {name: value for name, value in variables.items() if _BROKER.match(value)}
-    named = {url for name, url in urls.items() if re.search("BROKER|QUEUE", name)} or set(urls.values())
-    return named.pop() if len(named) == 1 else ""
-
-
-def _words(command: Sequence[str], variables: Mapping[str, str]) -> list[str]:
+def split_command(command: Sequence[str], variables: Mapping[str, str]) -> list[str]:
     """Also split the script of `sh -c`. No word of the result contains a space."""
     words = []
     for word in command:
@@ -58,12 +45,43 @@ def _words(command: Sequence[str], variables: Mapping[str, str]) -> list[str]:
 
 
 def _script_words(script: str, variables: Mapping[str, str]) -> list[str]:
-    reader = shlex.shlex(script, posix=True, punctuation_chars=True)
+    lines = _REDIRECTION.sub("", script.replace("\\\n", " ")).replace("\n", " ; ")
+    reader = shlex.shlex(lines, posix=True, punctuation_chars=True)
     reader.whitespace_split, reader.commenters = True, ""
     try:
         return [expand(word, variables) for word in reader]
     except (ValueError, VariableError):
-        return [script]
+        return [script, "$"]  # which makes it uncertain
+
+
+def recognise(words: Sequence[str], variables: Mapping[str, str], service: str) -> Worker | None:
+    """Return the first worker in the words from `split_command`, or else guess by the variables."""
+    commands = [list(group) for is_operator, group in groupby(words, _is_operator) if not is_operator]
+    workers = [worker for command in commands if (worker := _worker(command, variables))]
+    if workers:
+        names = tuple(name for name in workers[0].names if "$" not in name)
+        is_plain = (
+            workers[0].is_plain and not workers[1:] and not any("$" in word or "`" in word for word in words)
+        )
+        return replace(workers[0], names=names, is_plain=is_plain)
+    may_be_worker = "worker" in " ".join((service, *words)).lower()
+    return (
+        replace(_celery([], variables), is_plain=False)
+        if may_be_worker and _variable(variables, _BROKER_VARIABLE)
+        else None
+    )
+
+
+def _is_operator(word: str) -> bool:
+    return bool(_OPERATOR.fullmatch(word))
+
+
+def _worker(command: Sequence[str], variables: Mapping[str, str]) -> Worker | None:
+    line = " ".join(command)
+    for pattern, read in _LIBRARIES.items():
+        if found := re.search(pattern, line):
+            return read(list(command[line[: found.start()].count(" ") + 1 :]), variables)
+    return None
 
 
 def _values(words: Sequence[str], short: str, long: str) -> list[str]:
@@ -88,12 +106,11 @@ def _split(names: str) -> tuple[str, ...]:
 def _celery(words: Sequence[str], variables: Mapping[str, str]) -> Worker:
     concurrency = _value(words, "-c", "--concurrency")
     if url := variables.get("AIRFLOW__CELERY__BROKER_URL"):
-        names = _value(words, "-q", "--queues") or variables.get(
-            "AIRFLOW__OPERATORS__DEFAULT_QUEUE", "default"
-        )
+        names = _value(words, "-q", "--queues")
+        usual = variables.get("AIRFLOW__OPERATORS__DEFAULT_QUEUE", "default")
         concurrency = concurrency or variables.get("AIRFLOW__CELERY__WORKER_CONCURRENCY", "16")
-        return Worker(QueueKind.CELERY, url, _split(names), concurrency)
-    url = _value(words, "-b", "--broker") or _variable(variables, r".*CELERY_*BROKER(_URL)?|BROKER_URL")
+        return Worker(QueueKind.CELERY, url, _split(names or usual), concurrency, is_plain=bool(names))
+    url = _value(words, "-b", "--broker") or _variable(variables, f"{_BROKER_VARIABLE}|BROKER_URL")
     return Worker(QueueKind.CELERY, url, _split(_value(words, "-Q", "--queues")), concurrency)
 
 
@@ -117,7 +134,8 @@ def _dramatiq(words: Sequence[str], _variables: Mapping[str, str]) -> Worker:
 def _sidekiq(words: Sequence[str], variables: Mapping[str, str]) -> Worker:
     names = tuple(value.partition(",")[0] for value in _values(words, "-q", "--queue"))
     url = variables.get(variables.get("REDIS_PROVIDER", "REDIS_URL"), "")
-    return Worker(QueueKind.SIDEKIQ, url, names, _value(words, "-c", "--concurrency"))
+    has_timeout = bool(_value(words, "-t", "--timeout"))
+    return Worker(QueueKind.SIDEKIQ, url, names, _value(words, "-c", "--concurrency"), has_timeout)
 
 
 _LIBRARIES: Mapping[str, Callable[[Sequence[str], Mapping[str, str]], Worker]] = {
