@@ -63,8 +63,9 @@ def test_a_scheduler_that_may_run_twice_is_reported(command):
     wording.check(found)
 
 
-def test_a_scheduler_with_a_lock_may_run_twice():
-    assert problems("celery -A shop beat -S redbeat.RedBeatScheduler", MINIMUM) == []
+@pytest.mark.parametrize("command", ["celery -A shop beat -S redbeat.RedBeatScheduler", "airflow scheduler"])
+def test_a_scheduler_with_a_lock_may_run_twice(command):
+    assert problems(command, MINIMUM) == []
 
 
 def test_a_target_that_is_turned_off_is_not_reported():

@@ -29,7 +29,7 @@ def _check(target: Target, line: str) -> Problem | None:
     if not target.min_machines_running:
         text = "this command schedules periodic tasks, but they are not scheduled while no worker runs"
         return Problem("scheduler.no-minimum", text, remedy)
-    has_lock = "redbeat" in line.lower()
+    has_lock = "redbeat" in line.lower() or "airflow scheduler" in line
     if target.max_machines_running != 1 and not has_lock:
         text = "this command schedules periodic tasks, so each task runs twice while two workers run"
         return Problem("scheduler.several", text, remedy)
