@@ -12,6 +12,7 @@ from vacnet.machines.environment import read_launch
 
 WORKER = "worker -c 1 --without-mingle"
 ACKS_LATE = {"--prefetch-multiplier", "task_acks_late"}
+REMOTE = {"AIRFLOW__LOGGING__REMOTE_LOGGING": "True"}
 
 
 def check(command, scheme="redis", name="default", kind="celery", **options):
@@ -83,7 +84,9 @@ def test_a_flag_that_keeps_the_worker_from_starting_is_reported(tmp_path, progra
     ],
 )
 def test_airflow_is_advised_only_flags_that_it_has(command, options):
-    assert advised(check(command, **options)) == {"--concurrency", "--without-mingle"}
+    flags, logs = check(command, **options)
+    assert advised([flags]) == {"--concurrency", "--without-mingle"}
+    assert logs.code == "queue.airflow-logs"
 
 
 @pytest.mark.parametrize(
@@ -91,8 +94,16 @@ def test_airflow_is_advised_only_flags_that_it_has(command, options):
     [("", "celery", 1), ("", "from-its-file", 0), ("-q gpu", "default", 1), ("-q celery", "celery", 0)],
 )
 def test_airflows_queue_is_compared_with_the_name(flags, name, problems):
-    found = check(f"airflow celery {WORKER} {flags}", name=name)
+    found = check(f"airflow celery {WORKER} {flags}", name=name, environment=REMOTE)
     assert [one.code for one in found] == ["queue.other-names"] * problems
+
+
+def test_the_variable_for_airflows_default_queue_is_compared_with_the_name():
+    variables = REMOTE | {"AIRFLOW__OPERATORS__DEFAULT_QUEUE": "etl"}
+    (problem,) = check(f"airflow celery {WORKER}", name="default", environment=variables)
+    wording.check(problem)
+    for name in ("etl", "${AIRFLOW__OPERATORS__DEFAULT_QUEUE}"):
+        assert check(f"airflow celery {WORKER}", name=name, environment=variables) == []
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from vacnet.accounting.spool import check_benchmark
 from vacnet.cli.checks.capabilities import capabilities_for
 from vacnet.cli.checks.environment_files import check_environment_file
@@ -242,7 +244,13 @@ def _read_local_pipe(source: PipeSource, settings: Settings) -> ParsedPipe:
 def _check_sources(targets: tuple[Target, ...], settings: Settings) -> Iterator[FileProblem]:
     yield from _check_credentials(targets)
     yield from _check_commands(targets)
-    yield from _check_queues([target for target in targets if target.has_count], settings.fetch.ca_file)
+    counted = [_with_process_settings(target, settings) for target in targets if target.has_count]
+    yield from _check_queues(counted, settings.fetch.ca_file)
+
+
+def _with_process_settings(target: Target, settings: Settings) -> Target:
+    used = target.process_settings(settings.process)
+    return replace(target, process_user=used.process_user, sandbox=used.sandbox)
 
 
 def _check_commands(targets: tuple[Target, ...]) -> Iterator[FileProblem]:

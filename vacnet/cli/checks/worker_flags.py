@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 
 from vacnet.agent.workers.flags import flag_value, shows_host_name
+from vacnet.cli.checks.airflow_logs import check_task_logs
 from vacnet.config.model import Model, Target
 from vacnet.config.queue import Queue, QueueKind
 from vacnet.drivers.host import host_mounts
@@ -107,8 +108,13 @@ class _Worker(msgspec.Struct, frozen=True):
             advice["runs 16 tasks at once"] = self._concurrency_advice()
         yield from _advise("Airflow", advice)
         yield from self._check_reports("-H", "--celery-hostname")
-        if self._has(" -q|--queues", "AIRFLOW__OPERATORS__DEFAULT_QUEUE"):
+        yield from check_task_logs(self.target, self.launch)
+        default = self.launch.variables.get("AIRFLOW__OPERATORS__DEFAULT_QUEUE")
+        if self._has(" -q|--queues"):
             yield from self.check_names("-q")
+        elif default:
+            if self.queue.expanded(self.launch.variables).names() != (default,):
+                yield self._other_names("${AIRFLOW__OPERATORS__DEFAULT_QUEUE}")
         elif self.queue.name == ("celery",):  # any other name may well be the one in airflow.cfg
             yield self._other_names("default")
 
