@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.engines import postgresql_workers, programs, queues
+from tests.engines import applications, postgresql_workers, programs, queues, workers
 from tests.engines.act import installed_act, probe_act
 from tests.engines.apptainer import PACKAGES as APPTAINER_PACKAGES
 from tests.engines.apptainer import installed_apptainer, probe_apptainer
@@ -44,7 +44,6 @@ from tests.engines.probe import (
     probe_systemd_guest,
     probe_tshark,
 )
-from tests.engines.workers import installed_workers, probe_workers
 from tests.guest.debian import PACKAGES as SYSTEMD_PACKAGES
 from tests.guest.server import PACKAGES as SERVER_PACKAGES
 from tools.engine import probe_docker
@@ -72,6 +71,13 @@ ENGINES: Mapping[str, Engine] = {
     engine.name: engine
     for engine in (
         Engine(name="act", probe=probe_act, packages=("iproute2",), start=installed_act, on_demand=True),
+        Engine(
+            name="airflow",
+            probe=applications.AIRFLOW.probe,
+            packages=("python3-venv", "iproute2"),
+            start=applications.AIRFLOW.installed,
+            on_demand=True,
+        ),
         Engine(
             name="ansible",
             probe=probe_ansible,
@@ -188,6 +194,13 @@ ENGINES: Mapping[str, Engine] = {
             on_demand=True,
         ),
         Engine(name="systemd", probe=probe_systemd_guest, packages=SYSTEMD_PACKAGES),
+        Engine(
+            name="temporal",
+            probe=applications.probe_temporal,
+            packages=("python3-venv", "iproute2", "jq"),
+            start=applications.installed_temporal,
+            on_demand=True,
+        ),
         Engine(name="tshark", probe=probe_tshark, packages=("tshark",)),
         Engine(
             name="valkey",
@@ -198,9 +211,9 @@ ENGINES: Mapping[str, Engine] = {
         ),
         Engine(
             name="workers",
-            probe=probe_workers,
+            probe=workers.ENVIRONMENT.probe,
             packages=("python3-venv", "curl", "iproute2"),
-            start=installed_workers,
+            start=workers.ENVIRONMENT.installed,
             on_demand=True,
         ),
     )

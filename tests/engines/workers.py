@@ -16,33 +16,42 @@ from zlib import crc32
 from tests.engines import packages
 
 LOCK = Path(__file__).parents[2] / "requirements" / "workers.txt"
-WORKERS = Path(f"/opt/vacnet-tests/workers-{crc32(LOCK.read_bytes()):08x}")
-"""Named after its versions, so that checkouts of different commits do not replace each other's."""
-_COMPLETE = WORKERS / "complete"
 
 
-def probe_workers() -> str:
-    """Return why the environment cannot be used; empty when it can."""
-    if os.geteuid() != 0:
-        return "only root makes the network name space that these workers run in"
-    return "" if _COMPLETE.exists() else f"{LOCK.name} is not installed in {WORKERS}: ENGINES=install does it"
+class Environment:
+    """A virtual environment with the packages of a file in `requirements/`."""
+
+    def __init__(self, lock: Path) -> None:
+        self._lock = lock
+        self.home = Path(f"/opt/vacnet-tests/{lock.stem}-{crc32(lock.read_bytes()):08x}")
+        """Named after its versions, so that checkouts of different commits do not replace each other's."""
+
+    def probe(self) -> str:
+        """Return why the environment cannot be used; empty when it can."""
+        if os.geteuid() != 0:
+            return "only root makes the network name space that these workers run in"
+        if (self.home / "complete").exists():
+            return ""
+        return f"{self._lock.name} is not installed in {self.home}: ENGINES=install does it"
+
+    @contextmanager
+    def installed(self, _directory: Path) -> Iterator[Mapping[str, str]]:
+        """Make the environment, unless another run of the tests has just done so.
+
+        Raises:
+            OSError: it cannot be made, and why.
+        """
+        with packages.locked():
+            if self.probe():
+                run_installer("/usr/bin/python3", "-m", "venv", "--clear", self.home)
+                options = ("--quiet", "--no-deps", "--require-hashes")
+                run_installer(self.home / "bin/pip", "install", *options, "-r", self._lock)
+                (self.home / "complete").touch()
+        yield {}
 
 
-@contextmanager
-def installed_workers(_directory: Path) -> Iterator[Mapping[str, str]]:
-    """Make the environment, unless another run of the tests has just done so.
-
-    Raises:
-        OSError: it cannot be made, and why.
-    """
-    with packages.locked():
-        if probe_workers():
-            run_installer("/usr/bin/python3", "-m", "venv", "--clear", WORKERS)
-            run_installer(
-                WORKERS / "bin/pip", "install", "--quiet", "--no-deps", "--require-hashes", "-r", LOCK
-            )
-            _COMPLETE.touch()
-    yield {}
+ENVIRONMENT = Environment(LOCK)
+WORKERS = ENVIRONMENT.home
 
 
 def run_installer(*words: str | Path) -> None:
