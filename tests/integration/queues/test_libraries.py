@@ -140,6 +140,14 @@ async def test_the_check_names_the_sep_with_which_all_priorities_are_counted(sit
 
 
 @pytest.mark.engine("workers")
+async def test_the_check_advises_to_remove_sep_if_the_application_has_not_set_it(site, asker):
+    app = Application(site, "celery", Redis(site).url)
+    app.submit(priority=3)
+    ((_, problem),) = await QueueChecks("").check(asker("celery", app.url, sep=":").target)
+    wording.check(problem)
+
+
+@pytest.mark.engine("workers")
 async def test_an_option_for_tls_turns_it_on_as_in_celery(site, asker):
     redis = Redis(site)
     url = f"redis://:{PASSWORD}@127.0.0.1:{redis.tls_port}?ssl_cert_reqs=none"

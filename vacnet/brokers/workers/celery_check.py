@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
 from redis.exceptions import NoPermissionError, RedisError, ResponseError
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
@@ -91,7 +92,9 @@ async def why_priorities_hidden(queue: Queue, server: Server, ca_file: str) -> P
     if not found or not found.isdisjoint(separators(queue)):
         return None
     text = "tasks with a priority are not counted, because the application uses another sep"
-    return Problem("queue.other-sep", text, f"set sep = {json.dumps(min(found))} in `queue`")
+    if found.isdisjoint(separators(replace(queue, sep=""))):
+        return Problem("queue.other-sep", text, f"set sep = {json.dumps(min(found))} in `queue`")
+    return Problem("queue.other-sep", text, "remove sep from `queue`")
 
 
 async def _run(server: Server, ca_file: str, *commands: Command) -> list[Any]:
