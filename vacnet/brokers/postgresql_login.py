@@ -38,7 +38,13 @@ _NOT_UNDERSTOOD = Problem(
     "check that PostgreSQL listens on this port, and see its log",
 )
 _FLOOD = Problem("queue.too-large", f"the server sent more than {BYTES_MAX} bytes", _NOT_UNDERSTOOD.remedy)
+_BAD_OPTIONS = Problem(
+    "queue.bad-options",
+    "the server refuses the parameter options in url",
+    "see its log, and correct or remove that parameter",
+)
 _REFUSALS = {
+    **dict.fromkeys(("22023", "42601", "42704"), _BAD_OPTIONS),
     "28P01": WRONG_PASSWORD,
     "28000": Problem(
         "queue.forbidden",
@@ -57,7 +63,11 @@ _REFUSALS = {
     "57P03": Problem("queue.not-ready", "the server is starting or stopping", "wait, or see its log"),
 }
 """By SQLSTATE."""
-_POOLER_REFUSALS = {"authentication failed": WRONG_PASSWORD, "no such database": _NO_DATABASE}
+_POOLER_REFUSALS = {
+    "authentication failed": WRONG_PASSWORD,
+    "no such database": _NO_DATABASE,
+    "unsupported startup parameter": _BAD_OPTIONS,
+}
 """PgBouncer gives all its errors the same SQLSTATE."""
 
 

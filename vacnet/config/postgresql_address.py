@@ -18,6 +18,8 @@ _USUAL_PORT = "5432"
 _USUAL_SOCKETS = "/var/run/postgresql"
 _URL = re.compile(r"(?:postgres|postgresql|postgis)(?:\+\w+)?://(.*?)(?:\?(\w+=.*)?)?", re.IGNORECASE)
 _HOST = re.compile(r"(?:\[(?P<ipv6>[^\]]+)\]|(?P<name>[^:\[\]]*))(?::(?P<port>[^:]*))?")
+_PLUS_FOR_SPACE = re.compile(r"(?<=-c)\+|\+(?=-)")
+"""SQLAlchemy and Node write a space as a plus. For libpq, a plus in a value is itself."""
 _MALFORMED = "url has no valid host and port (in a password, encode ? and % as %3F and %25)"
 
 
@@ -72,7 +74,7 @@ def parse(url: str) -> Address:
     (user, _, password), (hosts, _, database) = login.partition(":"), place.partition("/")
     pairs = [[unquote(part) for part in pair.partition("=")[::2]] for pair in (found[2] or "").split("&")]
     options = {name: value for name, value in pairs if value}
-    if unread := {"service", "passfile", "sslcrl", "sslcrldir"} & options.keys():
+    if unread := {"hostaddr", "service", "passfile", "sslcrl", "sslcrldir"} & options.keys():
         raise RefusedError(f"{min(unread)} in url is not supported")
     listed = ",".join(value for name, value in pairs if name == "host")  # SQLAlchemy repeats it
     parsed_hosts = _parse_hosts(hosts, listed, options.get("port", ""))
@@ -84,7 +86,7 @@ def parse(url: str) -> Address:
         user=user,
         password=options.get("password", unquote(password)),
         database=options.get("dbname", unquote(database)) or user,
-        server_options=options.get("options", ""),
+        server_options=_PLUS_FOR_SPACE.sub(" ", options.get("options", "")),
         ssl_mode=_parse_ssl_mode(options),
         root_certificate="" if root_certificate == "system" else root_certificate,
         certificate=options.get("sslcert", ""),

@@ -192,7 +192,7 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
         found = [
             one
             for url in (*_ALTERNATIVE.split(self.url), *_ALTERNATIVE.split(self.management_url))
-            for form in (r"://[^:/@]*:(.*)@", r"[?&]\w*(?:password|token|key|secret)=([^&]*)")
+            for form in (r"://[^:/]*:(.*)@", r"[?&]\w*(?:password|token|key|secret)=([^&]*)")
             for one in re.findall(form, url)
         ]
         found += re.findall(_LONE_LOGIN, self.url) if self.kind is QueueKind.SIDEKIQ else ()

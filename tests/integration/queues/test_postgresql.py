@@ -119,6 +119,9 @@ BAD_ADDRESSES = {
     "database": (f"shop:{PASSWORD}@PLACE/{PASSWORD}", "queue.no-database"),
     "no-tls": (f"shop:{PASSWORD}@PLACE/shop?sslmode=require", "queue.no-tls"),
     "no-file": (f"shop:{PASSWORD}@PLACE/shop?sslmode=verify-ca&sslrootcert=/none", "queue.bad-file"),
+    "option-name": (f"shop:{PASSWORD}@PLACE/shop?options=-c%20unknown%3D1", "queue.bad-options"),
+    "option-value": (f"shop:{PASSWORD}@PLACE/shop?options=-c%20work_mem%3D{PASSWORD}", "queue.bad-options"),
+    "option-syntax": (f"shop:{PASSWORD}@PLACE/shop?options=search_path%3Dother", "queue.bad-options"),
     "port": (f"shop:{PASSWORD}@127.0.0.1:1/shop", "queue.unreachable"),
 }
 
@@ -256,3 +259,4 @@ async def test_pgbouncer_passes_the_session_on_as_it_was(site, server, ask):
     assert await asyncio.to_thread(subprocess.check_output, psql) == b"0|off|0\n"
     assert await ask(url.replace(PASSWORD, "wrong")).failure() == "queue.wrong-password"
     assert await ask(f"{url}x").failure() == "queue.no-database"
+    assert await ask(f"{url}?options=-c%20work_mem%3D1MB").failure() == "queue.bad-options"

@@ -61,6 +61,11 @@ def test_the_connection_is_as_well_protected_as_the_address_asks(options, mode):
     assert parse(f"postgresql://u@db/shop?{options}").ssl_mode is mode
 
 
+@pytest.mark.parametrize("options", ["-c%20a%3D1%20--b%3DUTC+3", "-c+a%3D1+--b%3DUTC%2B3"])
+def test_the_words_of_options_are_separated_as_by_libpq_or_by_sqlalchemy(options):
+    assert parse(f"postgresql://u@db/shop?options={options}").server_options == "-c a=1 --b=UTC+3"
+
+
 MISTAKES = {
     "other-scheme": {"url": "mysql://u:s3cret@db/shop"},
     "keywords": {"url": "host=db password=s3cret"},
@@ -72,6 +77,7 @@ MISTAKES = {
     "too-many-hosts": {"url": "postgresql://u:s3cret@a,b,c,d,e,f"},
     "sslmode": {"url": "postgresql://u@db?sslmode=s3cret"},
     "passfile": {"url": "postgresql://u@db?passfile=/root/.pgpass"},
+    "hostaddr": {"url": "postgresql://u@/shop?hostaddr=192.0.2.1"},
     "no-query": {"query": " \n"},
     "variable-in-query": {"query": "SELECT count(*) FROM jobs WHERE queue = '${QUEUE}'"},
 }
@@ -95,3 +101,7 @@ def test_the_password_is_hidden_and_known_as_a_secret():
     written = queue("postgresql+psycopg2://u:s3cret@db/shop?sslpassword=other")
     assert written.without_secrets().url == "postgresql+psycopg2://***@db/shop?sslpassword=***"
     assert written.secrets() == {"s3cret", "other"}
+
+
+def test_the_password_of_a_user_with_an_at_sign_is_known_as_a_secret():
+    assert queue("postgresql://shop@example.org:s3cret@db:5432/shop").secrets() == {"s3cret"}
