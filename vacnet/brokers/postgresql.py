@@ -112,11 +112,24 @@ class PostgresqlClient(Client):
                 _POOLS.pop(self._key).drop_idle()
 
 
-async def _run(connection: Connection, query: str) -> Rows | Problem:
+async def why_rows_hidden(queue: Queue, ca_file: str) -> Problem | None:
+    """Call this if a query has counted no jobs. Without `row_security`, the server refuses to filter rows."""
+    connection = await Login(postgresql_address.parse(queue.url), ca_file).connect()
+    try:
+        result = await _run(connection, queue.query, f"{_LIMITS} SET LOCAL row_security = off;")
+    finally:
+        connection.drop()
+    if not (isinstance(result, Problem) and result.code == "queue.forbidden"):
+        return None
+    text = "row-level security applies to the query, and may hide waiting jobs from the user in url"
+    return Problem("queue.rows-hidden", text, "submit a job, and see whether `vacnet why` counts it")
+
+
+async def _run(connection: Connection, query: str, settings: str = _LIMITS) -> Rows | Problem:
     """Return the result, or what is wrong with the query. After an exception, the connection is useless."""
     result: Rows | Problem
     try:
-        await connection.begin(_LIMITS)
+        await connection.begin(settings)
         try:
             result = await connection.client.fetch(query)  # the server takes only one statement in this way
         except (asyncpg.PostgresError, asyncpg.InterfaceError) as error:

@@ -231,7 +231,7 @@ class LoadedSettings(msgspec.Struct, frozen=True):
         if not (secrets := "|".join(re.escape(secret) for queue in queues for secret in queue.secrets())):
             return [(file.name, file.data) for file in self.files]
         # Only where a password stands, because it may be a word such as the name of the target.
-        before = rf""":(?=(?:{secrets})@)|[?&]\w+=|token\s*=\s*["']"""
+        before = rf"""(?::|://)(?=(?:{secrets})@)|[?&]\w+=|(?:token|sentinel_password)\s*=\s*["']"""
         written = re.compile(rf"""({before})(?:{secrets})(?=[@&;"'])""")
         return [(file.name, written.sub(r"\1***", decode_text(file.data)).encode()) for file in self.files]
 

@@ -16,6 +16,7 @@ from tests.integration.queues.postgresql_server import Postgresql
 from tools.space.space import free_ports
 from vacnet.brokers.counts import JOBS_MAX, Count
 from vacnet.brokers.postgresql import CONNECTIONS_MAX
+from vacnet.cli.checks.queues import QueueChecks
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("postgresql")]
 JOBS = """
@@ -70,6 +71,16 @@ async def test_a_queue_has_moved_if_fewer_jobs_wait(server, ask):
     assert [await queue.count(), await queue.count()] == [Count(2), Count(2)]
     server.sql("UPDATE moving SET jobs = 1")
     assert await queue.count() == Count(1, has_moved=True)
+
+
+async def test_the_check_warns_if_row_level_security_may_hide_the_jobs(server, ask):
+    server.sql("CREATE TABLE guarded AS SELECT 1; ALTER TABLE guarded ENABLE ROW LEVEL SECURITY")
+    server.sql("GRANT SELECT ON guarded TO shop")
+    hidden = ask(server.url, "SELECT count(*) FROM guarded")
+    empty = ask(server.url, "SELECT count(*) FROM other.jobs")
+    ((_, warning),) = await QueueChecks("").check(hidden.target)
+    assert (warning.code, await QueueChecks("").check(empty.target)) == ("queue.rows-hidden", [])
+    wording.check(warning)
 
 
 async def test_an_empty_queue_is_no_reason_to_search_for_similar_ones(server, ask):

@@ -275,6 +275,8 @@ def test_what_a_restart_would_do_with_a_new_name_or_directory(name, state, codes
         'kind = "rq", url = "redis://shop:{}@shop/0", name = "shop"',
         'kind = "rq", url = "redis://shop?db=1&password={}"',
         "kind = 'http', url = 'http://shop', token = '{}'",
+        'kind = "sidekiq", url = "redis://{}@a"',
+        'kind = "rq", url = "sentinel://a", master_name = "shop", sentinel_password = "{}"',
     ],
 )
 def test_the_saved_settings_lack_the_password_of_a_queue_and_nothing_else(queue):

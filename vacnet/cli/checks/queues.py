@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 
+from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.brokers.command import JobCounter
 from vacnet.brokers.counter import QueueCounter
 from vacnet.cli.checks.similar_queues import Counted, find_uncounted
@@ -58,6 +61,12 @@ class QueueChecks:
             problems = list(failover.problems(with_outages=True))  # a misspelt address looks like an outage
         finally:
             await counter.close()
+        if queue.kind is QueueKind.POSTGRESQL and not count.waiting:
+            from vacnet.brokers.postgresql import why_rows_hidden  # most sites need no client of PostgreSQL
+
+            with suppress(TimeoutError):
+                async with asyncio.timeout(TIMEOUT_SECONDS):
+                    problems += filter(None, [await why_rows_hidden(failover.queue, self._ca_file)])
         return problems + await self._check_celery(target, failover.queue, failover.in_use.server)
 
     async def _check_celery(self, target: Target, queue: Queue, server: Server) -> list[Problem]:
