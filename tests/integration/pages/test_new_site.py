@@ -173,6 +173,12 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
         "HOST": "vac01.example.org",
         "FILE": "file.tar.gz",
         "MACHINE": machine,
+        "vac02-01": machine,
+        "machines NAME": f"machines {machine}",
+        "wn02": "vac01.example.org",
+        "logs airflow": "logs shop",
+        "why worker": "why shop",
+        "python manage.py migrate": "true",
     }
     around = {
         "vacnet space --web": "{} & curl --fail --retry 8 --retry-connrefused 127.0.0.1:8884; kill $!",
@@ -181,15 +187,16 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
         "vacnet health --space": "{} || [ $? = 1 ]",
         "vacnet drain --reason TEXT": "{}; vacnet undrain",  # a later command waits for all drains
         "vacnet config push --undo": "echo >>/etc/vacnet/conf.d/shop.toml; vacnet config push --yes\n{}",
-        "vacnet stop": "{} --help",  # the pages only name these two
-        "vacnet target restart": "{} --help",
+        "vacnet logs shop --space --follow --tail 0": "timeout 10 {} || [ $? = 124 ]",
+        # The pages only name these.
+        **{f"vacnet {name}": "{} --help" for name in ("exec", "stop", "target restart")},
     }
     failed = {}
     for command in commands_in_sentences():
         if command.startswith("vacnet stop MACHINE"):  # the drain has ended the first machine
             until(lambda: running(host), 120, "a spare machine runs")
             words["MACHINE"] = running(host)[0]
-        script = re.sub("|".join(words), lambda found: words[found[0]], command)
+        script = re.sub(rf"\b(?:{'|'.join(words)})\b", lambda found: words[found[0]], command)
         if (done := host.run(around.get(command, "{}").format(answered(script)))).returncode:
             failed[command] = done.stdout[-1000:]
     assert failed == {}
