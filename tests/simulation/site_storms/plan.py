@@ -239,7 +239,9 @@ def _rival(rng, hosts, seconds):
 
 def _program(rng, options):
     """Draw what long-running workers run, which decides whether machines of an edit count as such."""
-    programs = [{}, {"command": "worker"}, {"user_data": "https://example.org/worker"}]
+    # No number is drawn for this, so that each seed keeps its storm.
+    entry = {"entrypoint": "env"} if options.get("idle_seconds", 0) % 2 else {}
+    programs = [{}, {"command": "worker", **entry}, {"user_data": "https://example.org/worker"}]
     if options["machine_model"] == "docker":
         programs.append({"container_command": "/worker"})
     return rng.choice(programs) if "idle_seconds" in options else {}
