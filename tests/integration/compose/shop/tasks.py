@@ -18,6 +18,6 @@ def query(text):
 
 @app.task(name="order")
 def order(number):
-    time.sleep(1)
+    time.sleep(1)  # the work itself, so that the hand-over meets running jobs
     Path(f"/media/{number}.pdf").touch()
     query(f"INSERT INTO done VALUES ({number:d}, '{socket.gethostname()}', {os.getuid()})")  # noqa: S608
