@@ -1,6 +1,7 @@
 """A worker keeps seeing the site's files as they were at its start, on every engine that has mounts."""
 
 import os
+import secrets
 import shutil
 import tempfile
 from pathlib import Path
@@ -50,7 +51,7 @@ def put_version(config, text):
 
 def push(config):
     """Replace `files` as a push does, and return the tree that has the old ones."""
-    tree = config / ".push/1-0123456789ab"
+    tree = config / f".push/1-{secrets.token_hex(6)}"  # a mount of another test must not have this name
     put_version(tree, "new")
     exchange(tree / "files", config / "files")
     return tree
