@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/monitoring.md explains how to use them.
+# Alert rules for Prometheus. docs/operating/monitoring.md explains how to use them.
 # The rules assume that Prometheus scrapes the factories as the job "vacnet".
 #
 # Every alert needs somebody to act. Problems that vacnet fixes by itself raise no alert. The summary says what
@@ -8,7 +8,7 @@
 # `* on (job, instance) group_left (space) vacnet_build_info` adds the label `space`, which only that metric has.
 # The label is needed because one Prometheus may scrape several spaces.
 #
-# For developers: after an edit, run `python -m tools.pages` to copy the texts into docs/metrics.md. That tool
+# For developers: after an edit, run `python -m tools.pages` to copy the texts into docs/reference/metrics.md. That tool
 # reads only plain and folded (`>-`) text.
 
 groups:

@@ -1,4 +1,4 @@
-"""The main keys of the dashboard in `docs/dashboard.md`, generated from its table of keys."""
+"""The main keys of the dashboard in `docs/operating/dashboard.md`, generated from its table of keys."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ MAIN_KEYS: Final = ("1", "2", "3", "4", "Tab", "Enter", "Esc", "w", "!", "/", "[
 
 
 def dashboard_page() -> str:
-    """Return `docs/dashboard.md`."""
+    """Return `docs/operating/dashboard.md`."""
     descriptions = {key.label: key.description for key in KEYS if not key.past}
     rows = [(f"`{label}`", descriptions[label]) for label in MAIN_KEYS]
-    return with_blocks("docs/dashboard.md", table("key | what it does", rows))
+    return with_blocks("docs/operating/dashboard.md", table("key | what it does", rows))

@@ -1,4 +1,4 @@
-"""Lists all events of the log with their meanings in `docs/events.md`."""
+"""Lists all events of the log with their meanings in `docs/reference/events.md`."""
 
 from __future__ import annotations
 
@@ -143,7 +143,8 @@ WORDS: Mapping[str, str] = {
     "override.in-force": "The settings in `override.toml` are in effect, and override the other files.",
     "settings.changed": "The settings or the directory `files` were edited on this host. The event lists the "
     "added, changed and removed files.",
-    "settings.pushed": "This host received a [push](deploy.md) or a rollback. The event shows its author and "
+    "settings.pushed": "This host received a [push](../operating/deploy.md) or a rollback. The event shows "
+    "its author and "
     "the files.",
     "settings.waiting": "The edit in the field `why` takes effect only when the factory is restarted.",
     "settings.waits-no-more": "An edit that needed a restart was undone.",
@@ -225,6 +226,6 @@ WORDS: Mapping[str, str] = {
 
 
 def events_page() -> str:
-    """Return `docs/events.md`."""
+    """Return `docs/reference/events.md`."""
     rows = [(f"`{name}`", meaning) for name, meaning in sorted(WORDS.items())]
-    return with_blocks("docs/events.md", table("event | what happened", rows))
+    return with_blocks("docs/reference/events.md", table("event | what happened", rows))

@@ -1,4 +1,4 @@
-"""Generates `docs/json.md`: each field that `--json` prints, with its docstring."""
+"""Generates `docs/reference/json.md`: each field that `--json` prints, with its docstring."""
 
 from __future__ import annotations
 
@@ -162,11 +162,11 @@ def parts_of(name: str, known: dict[str, JsonObject]) -> Iterator[str]:
 
 
 def json_page() -> str:
-    """Return `docs/json.md`."""
+    """Return `docs/reference/json.md`."""
     known = answers()
     names = dict.fromkeys(name for _, answer in COMMANDS for name in parts_of(answer, known))
     commands = [(f"`vacnet {command}`", f"[{name}](#{name.lower()})") for command, name in COMMANDS]
-    text = with_blocks("docs/json.md", table("command | output", commands))
+    text = with_blocks("docs/reference/json.md", table("command | output", commands))
     return with_sections(text, (_section(known[name]) for name in names))
 
 

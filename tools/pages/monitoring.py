@@ -1,4 +1,4 @@
-"""Lists the health conditions, metrics and alerts in `docs/metrics.md`."""
+"""Lists the health conditions, metrics and alerts in `docs/reference/metrics.md`."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def _as_text(value: str) -> str:
 
 
 def metrics_page() -> str:
-    """Return `docs/metrics.md`."""
+    """Return `docs/reference/metrics.md`."""
     conditions = [
         (f"`{name}`", trouble.status.name, trouble.meaning) for name, trouble in CONDITION_KINDS.items()
     ]
@@ -58,7 +58,7 @@ def metrics_page() -> str:
     metrics.append((f"`{DECISIONS}`", "histogram", "le", DECISION_DESCRIPTION))
     rules = [(alert.name, alert.severity, alert.wait, alert.summary, alert.runbook) for alert in alerts()]
     return with_blocks(
-        "docs/metrics.md",
+        "docs/reference/metrics.md",
         table("condition | default | what it means", conditions),
         table("metric | type | labels | what it is", metrics),
         table("alert | severity | after | what it means | what to do", rules),

@@ -1,4 +1,4 @@
-"""Every key in `docs/settings.md`: what it does, what it may be, and its built-in value.
+"""Every key in `docs/reference/settings.md`: what it does, what it may be, and its built-in value.
 
 The description is the docstring of the key's field, and the valid values come from its check. A key without a
 docstring is an error.
@@ -57,13 +57,14 @@ class _Group(NamedTuple):
 _OPTION_GROUPS = (
     _Group(
         "What a worker runs",
-        "See [Run your worker](own-worker.md) and [Run your image](own-image.md) for examples.",
+        "See [Run your worker](../workers/own-worker.md) and [Run your image](../workers/own-image.md) for "
+        "examples.",
         "command root_image entrypoint environment environment_file working_directory stop_signal init "
         "mounts tmp_binds machine_model files_directory",
     ),
     _Group(
         "Queues and scaling",
-        "These options decide [when workers start and exit](scaling.md).",
+        "These options decide [when workers start and exit](../workers/scaling.md).",
         "queue work_command work_variables work_seconds jobs_per_processor idle_seconds spare_machines "
         "fizzle_seconds backoff_seconds backoff_max_seconds",
     ),
@@ -91,32 +92,32 @@ _OPTION_GROUPS = (
     ),
     _Group(
         "Health checks, prologs and epilogs",
-        "These options run your own programs [inside workers](health-checks.md) or "
-        "[on the host](site-commands.md).",
+        "These options run your own programs [inside workers](../workers/health-checks.md) or "
+        "[on the host](../operating/site-commands.md).",
         "worker_health_command worker_health_seconds health_command prolog_command epilog_command",
     ),
     _Group(
         "Scripts in user_data",
         "**Only for pilots, wrapper scripts and virtual machines.** These options give a machine "
-        "[a script](payloads-and-pipes.md) instead of a `command`.",
+        "[a script](../grid-sites/payloads-and-pipes.md) instead of a `command`.",
         "user_data container_command user_data_options user_data_files",
     ),
     _Group(
         "Virtual machines",
-        "**Only for [virtual machines](virtual-machines.md).**",
+        "**Only for [virtual machines](../grid-sites/virtual-machines.md).**",
         "root_device scratch_device metadata image_sha256 image_sha512 image_signing_dn",
     ),
     _Group(
         "Finding out whether there is work",
         "**Only for pilots and wrapper scripts**, which tell vacnet whether they have found work. Other "
-        "pages explain [proofs and shutdown codes](outcomes.md), and "
+        "pages explain [proofs and shutdown codes](../grid-sites/outcomes.md), and "
         "[`$JOBOUTPUTS` and `shutdowntime`](what-a-machine-sees.md).",
         "proof proof_seconds find_work_seconds heartbeat_file heartbeat_seconds exit_codes yield_seconds "
         "gain claim_wait_seconds",
     ),
     _Group(
         "Credentials and grid services",
-        "**Only for [pilots](pilots.md) and wrapper scripts.**",
+        "**Only for [pilots](../grid-sites/pilots.md) and wrapper scripts.**",
         "token_file token_command user_data_proxy legacy_proxy user_data_proxy_cert user_data_proxy_key "
         "cvmfs_repositories accounting_fqan",
     ),
@@ -138,27 +139,33 @@ _PURPOSES = {
     "": "Write these keys at the top of the file, above the first section. Only pilots and wrapper scripts "
     "need `user_data_options` and `user_data_files`.",
     "runtimes.process": "This section applies to workers that run as programs on the host.",
-    "runtimes.docker": "This section applies to [containers](containers.md) under Docker or Podman.",
-    "runtimes.apptainer": "This section applies to [Apptainer containers](containers.md#apptainer).",
+    "runtimes.docker": "This section applies to [containers](../workers/containers.md) under Docker or "
+    "Podman.",
+    "runtimes.apptainer": "This section applies to [Apptainer "
+    "containers](../workers/containers.md#apptainer).",
     "control": "The `vacnet` command talks to the factory through the control socket.",
     "metrics": "The factory serves [metrics](metrics.md) for Prometheus.",
-    "runtimes.libvirt": "**Only for [virtual machines](virtual-machines.md)** that run on this host.",
-    "runtimes.openstack": "**Only for [OpenStack](openstack.md).** If you set `cloud`, all machines of this "
+    "runtimes.libvirt": "**Only for [virtual machines](../grid-sites/virtual-machines.md)** that run on "
+    "this host.",
+    "runtimes.openstack": "**Only for [OpenStack](../operating/openstack.md).** If you set `cloud`, all "
+    "machines of this "
     "factory are servers in an OpenStack project.",
     "metadata": "**Only for virtual machines and cloud servers.** This section configures the data that they "
     "receive when they boot.",
     "fetch": "**Only for pipes, `user_data` and images of virtual machines**, which the factory downloads. "
     "Docker and Apptainer pull their own images, and do not use this section.",
-    "pipes.PREFIX": "**Only for grid sites.** This section adds a [pipe](payloads-and-pipes.md), which is a "
+    "pipes.PREFIX": "**Only for grid sites.** This section adds a "
+    "[pipe](../grid-sites/payloads-and-pipes.md), which is a "
     "list of targets that somebody else publishes. It also accepts all "
     "[options of targets](#options-of-targets). Here, `target_share` is the combined share of all the pipe's "
     "targets.\n\nA target from a pipe is called `PREFIX-SUFFIX`, where you choose the prefix and the pipe "
     "provides the suffix. vacnet looks for each of its options in this order, and uses the first value that "
     "it finds: `[targets.PREFIX-SUFFIX]`, `[pipes.PREFIX]`, the pipe itself, `[defaults]`.",
-    "accounting": "**Only for grid sites.** The factory can write [accounting files](accounting.md) for APEL "
+    "accounting": "**Only for grid sites.** The factory can write [accounting "
+    "files](../grid-sites/accounting.md) for APEL "
     "or AUDITOR.",
     "vacquery": "**Only for grid sites.** The factory can answer queries from the commands and monitoring "
-    "tools of [Vac 3](coming-from-vac.md).",
+    "tools of [Vac 3](../grid-sites/coming-from-vac.md).",
     "downtime": "**Only for grid sites.** The factory can drain its host for the downtimes that the site "
     "declares in GOCDB.",
 }
@@ -187,8 +194,8 @@ _PERIODS = ((DAY_SECONDS, "a day", "days"), (3600, "an hour", "hours"), (60, "a 
 
 
 def settings_page() -> str:
-    """Return `docs/settings.md`. The prose above the options of targets is kept as it is."""
-    text = with_blocks("docs/settings.md", main_settings(_MAIN_SETTINGS))
+    """Return `docs/reference/settings.md`. The prose above the options of targets is kept as it is."""
+    text = with_blocks("docs/reference/settings.md", main_settings(_MAIN_SETTINGS))
     tables = {name: _section(name, one.kind, one.settings) for name, one in FILE_SECTIONS.items()}
     tables["pipes.PREFIX"] = _section("pipes.PREFIX", PipeSource, PIPE_SETTINGS)
     sections = [_options(), *(tables[name] for name in _PURPOSES)]

@@ -69,7 +69,7 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
     """A current problem of a factory."""
 
     name: str
-    """Stable, such as `draining` or `black-hole`; `docs/metrics.md` lists all."""
+    """Stable, such as `draining` or `black-hole`; `docs/reference/metrics.md` lists all."""
     words: str
     problem: Problem | None = None
     """`words` in parts; None: the factory is an older version."""

@@ -447,4 +447,5 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     ),
     Topic.OVERRIDE: ConditionKind(Status.OK, "settings in `override.toml` take precedence"),
 }
-"""All conditions by name, as in `docs/metrics.md`. A condition that is not listed here is a warning."""
+"""All conditions by name, as in `docs/reference/metrics.md`. A condition that is not listed here is a
+warning."""

@@ -1,7 +1,7 @@
 """The targets, factories and machines of a space, as tables and the control API show them.
 
-`--json` prints these structs (docs/json.md), so fields may be added but never renamed. Durations are in
-seconds, sizes in bytes. States and flags are text, because a newer factory may have others.
+`--json` prints these structs (docs/reference/json.md), so fields may be added but never renamed. Durations
+are in seconds, sizes in bytes. States and flags are text, because a newer factory may have others.
 """
 
 from __future__ import annotations

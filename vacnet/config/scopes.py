@@ -1,6 +1,6 @@
 """Where each option of a target has an effect: on which engines, and together with which other options.
 
-`vacnet config check` warns of an option outside its scope, and `docs/settings.md` names each scope.
+`vacnet config check` warns of an option outside its scope, and `docs/reference/settings.md` names each scope.
 Combinations that cannot work at all are errors; see `contradictions`.
 """
 

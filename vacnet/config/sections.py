@@ -150,8 +150,8 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     has no effect in a cloud."""
     memory_bytes: Annotated[int | str, Setting(or_empty(_HOST_MEMORY), key="memory")] = ""
     """The memory that machines can use in total. With `auto`, this is
-    [the host's memory less a reserve](host-size.md#memory). The default is `memory_per_processor` for each of
-    the `processors`."""
+    [the host's memory less a reserve](../operating/host-size.md#memory). The default is
+    `memory_per_processor` for each of the `processors`."""
     memory_bytes_per_processor: Annotated[
         int, Setting(MEMORY, key="memory_per_processor", vac=("mb_per_cpu", "mb_per_processor"))
     ] = 2 * GIB
@@ -176,11 +176,11 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
         float, Setting(number(0.1, 1000), vac=("overload_per_cpu", "overload_per_processor"))
     ] = 1.25
     """No machines start while the load average, divided by the host's total number of processors, is higher
-    than this value. [Extra threads of workers](host-size.md#load) do not count."""
+    than this value. [Extra threads of workers](../operating/host-size.md#load) do not count."""
     overflow_after_seconds: Annotated[int, Setting(_OVERFLOW_DELAY)] = 0
-    """Keeps this factory [in reserve](overflow.md). It then starts machines only for jobs that have waited in
-    a queue for this long, and for which the regular factories have no room. By default, a factory is not in
-    reserve."""
+    """Keeps this factory [in reserve](../operating/overflow.md). It then starts machines only for jobs that
+    have waited in a queue for this long, and for which the regular factories have no room. By default, a
+    factory is not in reserve."""
     disk_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="disk_free_min")] = GIB
     """No machines start while the disk of `state_directory` has less free space than this."""
     memory_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="memory_free_min")] = GIB // 2
@@ -193,7 +193,7 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     """A program that checks this host. No machines start while it fails. Exit code 75 has the same effect,
     but causes no warning."""
     output_to_journal: Annotated[bool, Setting(boolean())] = False
-    """Also sends the output of all machines [to systemd's journal](logs.md#to-the-journal)."""
+    """Also sends the output of all machines [to systemd's journal](../operating/logs.md#to-the-journal)."""
     machine_name_pattern: Annotated[str, Setting(patterns.MACHINE_NAME)] = "{host}-{number:02d}{domain}"
     """The pattern for the names of machines. It can contain the host's name, its domain and a number."""
     benchmark_name: Annotated[
@@ -225,9 +225,9 @@ class ProcessSettings(RuntimeSettings, frozen=True, kw_only=True):
     """The user that processes and Apptainer containers run as when the factory runs as root. This user cannot
     be root. A target can override the setting."""
     sandbox: Annotated[str, Setting(SANDBOX)] = "auto"
-    """With `bwrap`, processes run in [a sandbox](sandbox.md), where the host's files are read-only except for
-    the target's `mounts`. With `none`, there is no sandbox. With `auto`, vacnet uses `bwrap` if it works on
-    the host. A target can override the setting."""
+    """With `bwrap`, processes run in [a sandbox](../workers/sandbox.md), where the host's files are read-only
+    except for the target's `mounts`. With `none`, there is no sandbox. With `auto`, vacnet uses `bwrap` if it
+    works on the host. A target can override the setting."""
 
 
 class ApptainerSettings(RuntimeSettings, frozen=True, kw_only=True):
@@ -255,7 +255,8 @@ class DockerSettings(RuntimeSettings, frozen=True, kw_only=True):
     """How much of each container's output Docker or Podman keeps."""
     host_log_driver: Annotated[bool, Setting(boolean())] = True
     """If Docker's default log driver sends output somewhere, such as to a log server,
-    [containers use it](logs.md#with-dockers-log-driver). With `false`, their output is only kept in files."""
+    [containers use it](../operating/logs.md#with-dockers-log-driver). With `false`, their output is only kept
+    in files."""
     pids_limit_per_processor: Annotated[int, Setting(integer(16, 1 << 22))] = 4096
     """The maximum number of processes and threads in a container, for each of its processors."""
     stop_grace_seconds: Annotated[int, Setting(integer(0, 600))] = 10

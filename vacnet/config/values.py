@@ -109,9 +109,11 @@ class Check(msgspec.Struct, frozen=True, eq=False):
     """For tables: the check for a single entry, which Vac sets with a key of its own."""
     form: Form = NO_FORM
     summary: str = ""
-    """What `docs/settings.md` says in place of `expected`, if that has rules that few people run into."""
+    """What `docs/reference/settings.md` says in place of `expected`, if that has rules that few people run
+    into."""
     limits: tuple[float, float] | None = None
-    """For numbers: the least and the greatest, which `docs/settings.md` gives in the unit of the key."""
+    """For numbers: the least and the greatest, which `docs/reference/settings.md` gives in the unit of the
+    key."""
     is_size: bool = False
     """The value is written as ``"2 GiB"``, and stored in bytes."""
 
@@ -124,7 +126,7 @@ class Check(msgspec.Struct, frozen=True, eq=False):
         return self.convert(self.from_pipe(value) if lenient else value)
 
     def called(self, summary: str) -> Check:
-        """Return the same check with other words for `docs/settings.md`. Messages keep `expected`."""
+        """Return the same check with other words for the page of settings. Messages keep `expected`."""
         return replace(self, summary=summary)
 
     def accepts(self, value: object) -> bool:
@@ -139,9 +141,9 @@ class Check(msgspec.Struct, frozen=True, eq=False):
 class Setting(msgspec.Struct, frozen=True, eq=False):
     """A setting, as metadata of its field: `name: Annotated[TYPE, Setting(CHECK)] = DEFAULT`.
 
-    The reader, `vacnet config show`, `vacnet config import`, the JSON Schema of pipes and `docs/settings.md`
-    are derived from this, the default and the field's docstring. Limits should be generous: they only catch
-    mistakes, such as milliseconds instead of seconds.
+    The reader, `vacnet config show`, `vacnet config import`, the JSON Schema of pipes and
+    `docs/reference/settings.md` are derived from this, the default and the field's docstring. Limits should
+    be generous: they only catch mistakes, such as milliseconds instead of seconds.
     """
 
     check: Check

@@ -1,4 +1,4 @@
-"""The variables and the target of docs/airflow.md, with Airflow's real scheduler and API server."""
+"""The variables and the target of docs/workers/airflow.md, with Airflow's real scheduler and API server."""
 
 import json
 import subprocess
@@ -14,7 +14,7 @@ from tools.space.space import free_ports
 
 pytestmark = [pytest.mark.slow, *map(pytest.mark.engine, ("airflow", "redis", "postgresql", "bwrap"))]
 
-PAGE = list(blocks_of(ROOT / "docs/airflow.md"))
+PAGE = list(blocks_of(ROOT / "docs/workers/airflow.md"))
 SHORT = [f"short-{number}" for number in range(4)]
 DAG = """
 from urllib.request import urlopen

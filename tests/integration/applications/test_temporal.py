@@ -1,4 +1,4 @@
-"""The worker, the count and the target of docs/temporal.md, with a real server of Temporal."""
+"""The worker, the count and the target of docs/workers/temporal.md, with a real server of Temporal."""
 
 import json
 from dataclasses import replace
@@ -11,7 +11,7 @@ from tools.space.space import free_ports
 
 pytestmark = [pytest.mark.slow, *map(pytest.mark.engine, ("temporal", "bwrap"))]
 
-PAGE = list(blocks_of(ROOT / "docs/temporal.md"))
+PAGE = list(blocks_of(ROOT / "docs/workers/temporal.md"))
 APPLICATION = """
 import asyncio
 from datetime import timedelta

@@ -1,4 +1,4 @@
-"""A real Compose project hands its worker to vacnet as docs/compose.md says, while jobs keep coming."""
+"""A real Compose project hands its worker to vacnet as compose.md says, while jobs keep coming."""
 
 import json
 import re
@@ -30,7 +30,7 @@ pytestmark = [
 ]
 
 SHOP = Path(__file__).with_name("shop")
-IMPORT, *LATER = blocks_of(ROOT / "docs/compose.md")
+IMPORT, *LATER = blocks_of(ROOT / "docs/getting-started/compose.md")
 
 
 def build_image(engine, folder):

@@ -65,7 +65,7 @@ def recipe(page, section):
 
 def reboot_all(site, variables="", stays_away=None):
     """Run the recipe, and be the hosts' firmware. Return how it ended, and the hosts that shut down."""
-    script, command = recipe("maintenance.md", "Reboot all hosts")
+    script, command = recipe("operating/maintenance.md", "Reboot all hosts")
     site.admin.do(script)
     shut_down = []
     with ThreadPoolExecutor(1) as thread:
@@ -133,7 +133,7 @@ def servers(site):
 
 
 def watch_from(host, by):
-    watch, webhook, mail, *rest = recipe("monitoring.md", "A mail or webhook when health changes")
+    watch, webhook, mail, *rest = recipe("operating/monitoring.md", "A mail or webhook when health changes")
     send = {"webhook": webhook, "mail": mail}[by]
     text = send.text.replace("https://chat.", "http://vac03.").replace("//mail.", "//vac03.")
     host.do(Block(OFTEN, "/etc/systemd/system/vacnet-watch.timer.d/often.conf"))

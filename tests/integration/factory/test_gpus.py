@@ -16,7 +16,7 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="only root can replace /dev"),
 ]
 
-(EXAMPLE,) = (block.text for block in blocks_of(ROOT / "docs" / "gpus.md"))
+(EXAMPLE,) = (block.text for block in blocks_of(ROOT / "docs/workers/gpus.md"))
 REPORT = """#!/bin/sh
 for file in /dev/nvidia[0-9]; do [ -c $file ] && echo >$file && files="$files ${file#/dev/}"; done 2>/dev/null
 echo "sees$files as $CUDA_VISIBLE_DEVICES."

@@ -97,7 +97,7 @@ def test_each_line_has_its_workers_name_and_other_hosts_come_only_with_space(spa
 def test_the_manuals_recipe_finds_a_traceback_on_another_host(space, tmp_path):
     worker = workers(space.member(2))[0]
     say(space.member(2), worker, "Traceback (most recent call last):\nKeyError: 'card'\n")
-    (block,) = blocks_of(ROOT / "docs" / "logs.md")
+    (block,) = blocks_of(ROOT / "docs/operating/logs.md")
     path = f"{space.directory.parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
     variables = {**os.environ, "PATH": path, "VACNET_SOCKET": str(space.member(1).socket)}
     script = ["sh", "-ec", block.text.replace("shop", "worker")]

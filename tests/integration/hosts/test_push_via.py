@@ -54,7 +54,7 @@ def test_the_commands_of_the_page_deploy_and_roll_back_with_sudo_and_without_the
         host.set_ssh_option("ForwardAgent yes")
         host.write("/etc/ssh/sshrc", 'echo "$SSH_AUTH_SOCK" >>/run/lock/agents\n')
         host.shell("mkdir -m 777 /run/lock")
-    for block, version in zip(blocks_of(ROOT / "docs/pipeline.md"), (2, 1), strict=True):
+    for block, version in zip(blocks_of(ROOT / "docs/operating/pipeline.md"), (2, 1), strict=True):
         done = site.runner.run(f"ssh-agent sh -ec '{block.text.replace('vac01', 'wn01')}'")
         print(done.stdout, done.stderr)
         assert (done.returncode, versions(site)) == (0, [version] * 3)

@@ -21,7 +21,7 @@ pytestmark = [
 ]
 
 PATIENCE_SECONDS = 900.0
-PAGE = Path(__file__).parents[3] / "docs/virtual-machines.md"
+PAGE = Path(__file__).parents[3] / "docs/grid-sites/virtual-machines.md"
 USER_DATA = PAGE.read_text().split("```yaml\n")[1].split("```")[0]
 VENDOR_DATA = """#cloud-config
 bootcmd:  # on an unused card, an address as NetworkManager would add it

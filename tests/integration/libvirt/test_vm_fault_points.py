@@ -137,7 +137,8 @@ def _mend(libvirt):
     """Do by hand what libvirt 9 cannot: let go of a domain that it had begun to start and gave no QEMU yet.
 
     For some ten milliseconds of each start its status file has process 0. The next libvirt then takes the
-    domain for one that is starting for ever, and no call ends or removes it (docs/virtual-machines.md).
+    domain for one that is starting for ever, and no call ends or removes it
+    (docs/grid-sites/virtual-machines.md).
     """
     for file in (libvirt.home / "run" / "qemu").glob("*.xml"):
         if "reason='starting up' pid='0'" in file.read_text():

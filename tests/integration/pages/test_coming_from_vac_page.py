@@ -11,7 +11,7 @@ from tests.support.toy_cloud import toy_cloud
 from tools.space.space import CHECKOUT, free_ports
 from tools.waiting import until
 
-*FROM_VAC, FROM_VCYCLE = blocks_of(CHECKOUT / "docs/coming-from-vac.md")
+*FROM_VAC, FROM_VCYCLE = blocks_of(CHECKOUT / "docs/grid-sites/coming-from-vac.md")
 
 
 @pytest.mark.medium

@@ -22,8 +22,14 @@ MakeSite = Callable[..., PageSite]
 
 
 def _set_up(site: PageSite) -> str:
-    start = next(one for one in blocks_of(DOCS / "install.md") if one.section == "Start the first host")
-    payload = (one for one in blocks_of(DOCS / "payloads-and-pipes.md") if one.section == "A first payload")
+    start = next(
+        one for one in blocks_of(DOCS / "getting-started/install.md") if one.section == "Start the first host"
+    )
+    payload = (
+        one
+        for one in blocks_of(DOCS / "grid-sites/payloads-and-pipes.md")
+        if one.section == "A first payload"
+    )
     return "".join(map(site.do, (start, *payload)))
 
 

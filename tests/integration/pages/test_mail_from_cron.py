@@ -1,4 +1,4 @@
-"""The cron job of docs/monitoring.md prints something, which cron would mail, only while there is trouble."""
+"""The cron job of monitoring.md prints something, which cron would mail, only while there is trouble."""
 
 from dataclasses import replace
 
@@ -16,7 +16,7 @@ FIELDS_BEFORE_COMMAND = 6
 
 
 def test_there_is_a_mail_only_for_a_drained_or_stopped_factory(make_site):
-    table = next(blocks_of(ROOT / "docs/monitoring.md"))
+    table = next(blocks_of(ROOT / "docs/operating/monitoring.md"))
     command = table.text.splitlines()[-1].split(maxsplit=FIELDS_BEFORE_COMMAND)[-1]
     assert "%" not in command, "cron would end the command there"
     # The free space on this computer's disk is no part of the test.

@@ -43,7 +43,11 @@ def follow(hosts, page, *sections):
 
 
 def first_job(part):
-    return [one for one in blocks_of(DOCS / "first-job.md") if one.section.startswith(f"Part {part}")]
+    return [
+        one
+        for one in blocks_of(DOCS / "getting-started/first-job.md")
+        if one.section.startswith(f"Part {part}")
+    ]
 
 
 def copy_application(hosts):
@@ -65,11 +69,11 @@ def set_up_from_a_clone(hosts):
     for block in first_job(2)[:3]:  # the application and its broker
         hosts.do(block)
     copy_application(hosts)
-    follow(hosts, "install.md", "Install from a clone", "Start the first host")
+    follow(hosts, "getting-started/install.md", "Install from a clone", "Start the first host")
     hosts.second.shell("cd /etc/systemd/system; rm vacnet*.service */10-vacnet.conf")  # the push adds them
     hosts.second.shell("rm /etc/containers/*/10-vacnet.conf")
     submit(hosts.first)
-    follow(hosts, "own-worker.md")
+    follow(hosts, "workers/own-worker.md")
     hosts.first.shell(answered("vacnet peers add vac02.example.org\nvacnet config push"))
     hosts.first.shell("vacnet drain --reason test --wait")
     keep = "echo 'spare_machines = 1' >>/etc/vacnet/conf.d/shop.toml; vacnet config push --yes"
@@ -97,15 +101,15 @@ def test_a_worker_outlives_an_upgrade_from_a_clone(hosts):
     for host in hosts.all:
         host.shell("systemctl is-active vacnet-shutdown && ls /etc/systemd/system/*/10-vacnet.conf")
         host.shell("ls /etc/containers/*/10-vacnet.conf")
-    follow(hosts, "upgrade.md", "From a clone")
+    follow(hosts, "operating/upgrade.md", "From a clone")
     assert hosts.second.shell(process) != factory
     assert machine in running(hosts.second)
 
 
 def test_a_package_is_installed_and_a_host_is_added_and_removed(hosts):
     download_for_push(hosts.second)
-    follow(hosts, "install.md", "Install the package", "Start the first host")
-    assert "`vacnet undrain`" in follow(hosts, "add-a-host.md"), "the drain was waited for"
+    follow(hosts, "getting-started/install.md", "Install the package", "Start the first host")
+    assert "`vacnet undrain`" in follow(hosts, "operating/add-a-host.md"), "the drain was waited for"
     until(lambda: "vac02" not in hosts.first.shell("vacnet factories"), 60, "the peer list is read again")
     assert not (hosts.second.root / "etc/vacnet").exists()
 
@@ -124,32 +128,32 @@ def test_the_site_of_the_first_job_is_deployed_to_and_maintained_as_the_pages_sa
 
     target = hosts.second.root / "etc/vacnet/conf.d/shop.toml"
     before = target.read_text()
-    follow(hosts, "deploy.md", "Deploy a change")
+    follow(hosts, "operating/deploy.md", "Deploy a change")
     assert target.read_text() != before
-    follow(hosts, "deploy.md", "Roll back")
+    follow(hosts, "operating/deploy.md", "Roll back")
     assert target.read_text() == before
     jobs = 4 * int(hosts.first.shell("nproc"))
     count = "cat /var/lib/vacnet/machines/*/console.log | grep -c 'hello from a job' || true"
     until(lambda: sum(int(host.shell(count)) for host in hosts.all) == jobs, 600, "each job has run once")
-    follow(hosts, "deploy.md", "Replace all workers at once")
+    follow(hosts, "operating/deploy.md", "Replace all workers at once")
 
-    follow(hosts, "upgrade.md", "With the package")
+    follow(hosts, "operating/upgrade.md", "With the package")
     assert hosts.second.shell("vacnet peers check").count("● yes") == 1
-    explained = follow(hosts, "troubleshooting.md")
+    explained = follow(hosts, "operating/troubleshooting.md")
     assert "`vacnet why shop --full`" in explained
     assert "\nSpace " in explained
-    follow(hosts, "accounting.md")
+    follow(hosts, "grid-sites/accounting.md")
     assert "shop" in hosts.first.shell("cat machines.csv")
 
     def keys():
         listed = json.loads(hosts.first.shell("vacnet key list --json"))["keys"]
         return {key["id"] for key in listed if key["role"] == "member"}
 
-    for block in blocks_of(DOCS / "maintenance.md"):
+    for block in blocks_of(DOCS / "operating/maintenance.md"):
         if block.section != "Reboot all hosts":  # needs three hosts: see deploy/test_recipes.py
             hosts.do(block)
     (old,) = keys()
-    assert len(re.findall(r"vac0\d +live", follow(hosts, "keys.md"))) == 2
+    assert len(re.findall(r"vac0\d +live", follow(hosts, "operating/keys.md"))) == 2
     assert old not in keys()
 
 
@@ -164,7 +168,7 @@ def commands_in_sentences():
 @pytest.mark.timeout(2400)  # two months are simulated, and libvirt is installed
 def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
     machine, host = set_up_from_a_clone(hosts), hosts.second
-    for block in blocks_of(DOCS / "virtual-machines.md"):
+    for block in blocks_of(DOCS / "grid-sites/virtual-machines.md"):
         host.do(block)
     host.shell("/opt/vacnet/bin/pip install ~/vacnet'[web]'; /opt/vacnet/bin/python -c 'import libvirt'")
     words = {

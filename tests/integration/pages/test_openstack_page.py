@@ -1,4 +1,4 @@
-"""The commands of docs/openstack.md fill an imitated project, and leave it empty."""
+"""The commands of docs/operating/openstack.md fill an imitated project, and leave it empty."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def _prepare(site: PageSite, keystone: str) -> None:
 @pytest.mark.slow
 def test_a_project_is_set_up_and_removed_as_the_page_says(make_site, tmp_path: Path) -> None:
     site = make_site()
-    credentials, *steps, removal = blocks_of(CHECKOUT / "docs/openstack.md")
+    credentials, *steps, removal = blocks_of(CHECKOUT / "docs/operating/openstack.md")
     with toy_cloud(tmp_path) as cloud:
         cloud.add_image("debian-12")
         _prepare(site, f"{cloud.url}/identity")

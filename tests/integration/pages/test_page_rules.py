@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.integration.pages.blocks import MANUAL, ROOT, blocks_of, prose_of
+from tests.integration.pages.blocks import FOR_USERS, MANUAL, ROOT, blocks_of, prose_of
 
 NOT_COMMANDS = {"text", "toml", "yaml", "ini", "json", "sql"}
 TASKS = "first-job concepts install own-worker own-image scaling deploy ci-runners gpus add-a-host monitoring"
@@ -38,11 +38,12 @@ def test_the_readme_and_each_page_are_short():
 @pytest.mark.parametrize("task", TASKS.split())
 def test_a_page_for_ordinary_workers_has_none_of_the_terms_for_pilots(task):
     terms = r"\b(?:proofs?|proven|probes?|fizzle[sd]?|windows?|tickets?|shutdown codes?)\b"
-    assert re.findall(terms, (ROOT / "docs" / f"{task}.md").read_text()) == []
+    (page,) = (page for page in MANUAL if page.stem == task)
+    assert re.findall(terms, page.read_text()) == []
 
 
 def test_the_readme_leads_to_every_page():
-    assert [page.name for page in ROOT.glob("docs/*.md") if f"({name(page)})" not in README.read_text()] == []
+    assert [page.name for page in FOR_USERS if f"({name(page)})" not in README.read_text()] == []
 
 
 def test_every_figure_of_the_readme_is_on_a_page_of_benchmarks():

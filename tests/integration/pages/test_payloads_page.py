@@ -43,7 +43,7 @@ def test_a_site_runs_the_first_payload_and_that_of_the_pipe(make_site) -> None:
     site = make_site()
     site.do(Block("vacnet config init --space vac.example.org"))
     site.do(START)
-    printed = "".join(map(site.do, blocks_of(DOCS / "payloads-and-pipes.md")))
+    printed = "".join(map(site.do, blocks_of(DOCS / "grid-sites/payloads-and-pipes.md")))
     assert "200 said hello" in printed
     assert "300 nothing in north" in printed
 
@@ -52,7 +52,7 @@ def test_a_site_runs_the_first_payload_and_that_of_the_pipe(make_site) -> None:
 def test_a_task_in_the_directory_is_done(site) -> None:
     if os.geteuid() != 0:
         site.words["-o nobody"] = ""  # machines run as the user who runs the tests
-    install, look = blocks_of(DOCS / "workers.md")
+    install, look = blocks_of(DOCS / "workers/examples.md")
     site.do(install)
     # Before the factory starts, so that it never takes a task from the real /srv.
     _edit(site.etc / "conf.d/batch.toml", {"/srv/": f"{site.home}/srv/"})
@@ -63,7 +63,7 @@ def test_a_task_in_the_directory_is_done(site) -> None:
 
 @pytest.mark.slow
 def test_the_jobs_of_a_forge_are_counted(site) -> None:
-    install, count = blocks_of(DOCS / "ci-runners.md")
+    install, count = blocks_of(DOCS / "workers/ci-runners.md")
     with Forgejo() as forge:
         forge.submit("true", 2)
         site.words["install -m"] = f"echo {forge.token} | install -m"  # the admin pastes it
@@ -77,7 +77,7 @@ def test_the_jobs_of_a_forge_are_counted(site) -> None:
 
 def test_the_check_says_not_here_until_the_folder_exists(make_site) -> None:
     site = make_site()
-    (check,) = blocks_of(DOCS / "site-commands.md")
+    (check,) = blocks_of(DOCS / "operating/site-commands.md")
     site.do(check)
     assert site.do(Block(f"{check.file} || echo $?")) == "75\n"
     site.do(Block(f"mkdir -p /srv/scratch; {check.file}"))
@@ -87,7 +87,7 @@ def test_an_upload_is_repeated_until_it_succeeds(make_site) -> None:
     site = make_site()
     for name, script in {"curl": CURL, "sleep": "#!/bin/sh\n"}.items():
         site.do(Block(script, file=f"{site.home}/bin/{name}"))
-    (upload,) = blocks_of(DOCS / "what-a-machine-sees.md")
+    (upload,) = blocks_of(DOCS / "reference/what-a-machine-sees.md")
     site.do(upload)
     asked = (site.home / "asked").read_text().splitlines()
     assert asked == ["--fail -T shutdown_message ##user_data_joboutputs_url##/"] * 4

@@ -1,4 +1,4 @@
-"""The firewall rules of docs/firewall.md, as real machines of each kind meet them.
+"""The firewall rules of docs/operating/firewall.md, as real machines of each kind meet them.
 
 There are two hosts in name spaces, with no way out. The first has the factory, its engines and the rules. The
 second is its router, and has the addresses that stand for the site and for the outside world.
@@ -19,7 +19,7 @@ from tools.waiting import until
 
 engine = pytest.mark.engine
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), engine("sshd"), engine("nftables")]
-PAGE = Path(__file__).parents[3] / "docs" / "firewall.md"
+PAGE = Path(__file__).parents[3] / "docs/operating/firewall.md"
 RULES = "/etc/vacnet/files/machines.nft"
 MACHINE_SECONDS = 240
 

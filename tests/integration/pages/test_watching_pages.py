@@ -44,7 +44,7 @@ def site(make_site) -> PageSite:
 
 def test_prometheus_and_grafana_get_their_files(site: PageSite) -> None:
     site.words["/etc/prometheus"] = str(site.home)
-    for block in blocks_of(DOCS / "monitoring.md"):
+    for block in blocks_of(DOCS / "operating/monitoring.md"):
         if block.section == "Prometheus":
             site.do(block)
     (factory,) = json.loads((site.home / "vacnet.json").read_text())
@@ -54,7 +54,7 @@ def test_prometheus_and_grafana_get_their_files(site: PageSite) -> None:
 
 
 def test_the_plot_is_saved(site: PageSite) -> None:
-    for block in blocks_of(DOCS / "dashboard.md"):
+    for block in blocks_of(DOCS / "operating/dashboard.md"):
         site.do(block)
     assert "<svg" in (site.home / "month.svg").read_text()
 
@@ -64,7 +64,7 @@ def test_the_simulations_run(site: PageSite) -> None:
     site.do(Block(SACCT, file=f"{site.home}/bin/sacct"))
     changed, waits, yielding, _, _, replayed = (
         site.do(replace(block, file=block.file and str(site.home / block.file)))
-        for block in blocks_of(DOCS / "simulate.md")
+        for block in blocks_of(DOCS / "operating/simulate.md")
     )
     assert _column(changed, "lhcb-prod", "asked") == "93.8%"
     assert int(_column(waits, "ci", "started")) > 0
@@ -74,7 +74,7 @@ def test_the_simulations_run(site: PageSite) -> None:
 
 @pytest.mark.timeout(600)
 def test_a_factory_is_put_in_reserve_and_its_delay_is_simulated(site: PageSite) -> None:
-    *_, simulated = (site.do(block) for block in blocks_of(DOCS / "overflow.md"))
+    *_, simulated = (site.do(block) for block in blocks_of(DOCS / "operating/overflow.md"))
     before, after = re.findall(r"^cloud +\S+ +(\S+) +(\S+)", simulated, re.MULTILINE)[0]
     assert float(before) > float(after)
 

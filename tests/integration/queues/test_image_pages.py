@@ -1,4 +1,4 @@
-"""The targets of the README and of docs/own-image.md run a real Celery image, as they are written."""
+"""The targets of the README and of docs/workers/own-image.md run a real Celery image, as they are written."""
 
 from dataclasses import replace
 
@@ -13,7 +13,7 @@ from tests.integration.queues.brokers import Redis
 
 pytestmark = [pytest.mark.slow, *map(pytest.mark.engine, ("redis", "workers", "docker"))]
 
-PAGE = list(blocks_of(ROOT / "docs/own-image.md"))
+PAGE = list(blocks_of(ROOT / "docs/workers/own-image.md"))
 VARIABLES = next(block for block in PAGE if block.file.endswith(".env"))
 README = [VARIABLES, *blocks_of(ROOT / "README.md")]
 

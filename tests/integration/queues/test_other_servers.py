@@ -1,4 +1,4 @@
-"""The recipe of docs/queues.md for Prometheus, taken from the page."""
+"""The recipe of docs/workers/queues.md for Prometheus, taken from the page."""
 
 import re
 import tomllib
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 
 def section(title):
-    return (ROOT / "docs/queues.md").read_text().partition(f"\n## {title}\n")[2].partition("\n## ")[0]
+    return (ROOT / "docs/workers/queues.md").read_text().partition(f"\n## {title}\n")[2].partition("\n## ")[0]
 
 
 def block(title, language):

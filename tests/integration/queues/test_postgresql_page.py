@@ -1,4 +1,4 @@
-"""The queries of docs/postgresql.md, taken from the page, with the real libraries and their workers."""
+"""The queries of postgresql.md, taken from the page, with the real libraries and their workers."""
 
 import re
 import time
@@ -13,7 +13,7 @@ from tests.integration.queues.postgresql_server import Postgresql
 from tests.integration.queues.shop import FACTORIES, Shop
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("postgresql"), pytest.mark.engine("postgresql-workers")]
-PAGE = ROOT / "docs/postgresql.md"
+PAGE = ROOT / "docs/workers/postgresql.md"
 HOUR = 3600
 IDLE_SECONDS = 8
 

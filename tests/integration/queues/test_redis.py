@@ -15,7 +15,7 @@ from vacnet.brokers.counts import Count
 pytestmark = [pytest.mark.engine("redis"), pytest.mark.slow]
 PROGRAMS = ["redis-server", pytest.param(VALKEY, id="valkey", marks=pytest.mark.engine("valkey"))]
 RIGHTS = ("+@read", "+@connection", "+@transaction")
-"""As in docs/queues.md."""
+"""As in docs/workers/queues.md."""
 
 
 def add_user(redis, *rules):

@@ -17,7 +17,7 @@ from vacnet.cli.checks.queues import QueueChecks
 pytestmark = [pytest.mark.engine("redis"), pytest.mark.engine("workers"), pytest.mark.slow]
 REPORTING = [one for one in KINDS if one.values[0] in {"celery", "rq", "sidekiq"}]
 CHANNELS = ("+subscribe", "&*.celeryev/*")
-"""As in docs/queues.md."""
+"""As in docs/workers/queues.md."""
 HOUR = 3600
 
 

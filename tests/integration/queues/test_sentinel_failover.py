@@ -26,7 +26,7 @@ FAULTS = [
     pytest.param(Group.cut_off_master, marks=pytest.mark.engine("docker")),  # for its iptables
 ]
 RESUME_SECONDS = 10
-"""As in docs/queues.md."""
+"""As in docs/workers/queues.md."""
 FLAGS = ("--without-mingle", "--disable-prefetch")
 HOUR = 3600
 MANY = 1000

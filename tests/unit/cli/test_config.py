@@ -78,7 +78,7 @@ def test_init_prints_the_commands_with_which_the_first_job_adds_a_host(vacnet, m
     """`test_new_site.py` runs that page."""
     output = vacnet("config", "init", "--config", made).stdout.replace(f" --config {made}", "")
     printed = [line.partition("#")[0].strip() for line in output.strip().splitlines()[-2:]]
-    (block,) = (one for one in blocks_of(ROOT / "docs/first-job.md") if "push" in one.text)
+    (block,) = (one for one in blocks_of(ROOT / "docs/getting-started/first-job.md") if "push" in one.text)
     assert printed == block.text.replace("vac02.example.org", "HOST").partition(" --package")[0].splitlines()
 
 

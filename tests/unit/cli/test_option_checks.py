@@ -122,7 +122,7 @@ def test_only_what_the_site_sets_for_a_pipes_target_is_reported(check, tmp_path)
 def shipped_settings():
     for file in (ROOT / "conf/vacnet.toml", *ROOT.glob("conf/examples/*/*.toml")):
         yield SourceFile(str(file), file.read_bytes())
-    for page in (ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("conf/**/*.md")):
+    for page in (ROOT / "README.md", *ROOT.glob("docs/*/*.md"), *ROOT.glob("conf/**/*.md")):
         for block in re.findall(r"```toml[^\n]*\n(.*?)```", page.read_text(), re.DOTALL):
             yield SourceFile(str(page), textwrap.dedent(block).encode())
 

@@ -31,7 +31,7 @@ from vacnet.decide.shares import Choice, Contender, Deficit, Quota
 from vacnet.decide.tickets import NO_CAP
 from vacnet.view.reasons import VETOES
 
-PAGE = Path(__file__).parents[3] / "docs" / "why.md"
+PAGE = Path(__file__).parents[3] / "docs/operating/why.md"
 NAMES = ("vac01.example.org", "vac02.example.org", "vac03.example.org")
 LOTS = ("358baed30bab630a", "85e627dab4f62cec", "a51052e40da0c508")
 

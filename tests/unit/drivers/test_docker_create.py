@@ -137,7 +137,7 @@ def test_labels_say_whose_it_is_and_what_it_may_have(tmp_path):
 
 
 def test_the_page_for_payloads_names_every_variable(tmp_path):
-    page = Path(__file__).parents[3] / "docs" / "what-a-machine-sees.md"
+    page = Path(__file__).parents[3] / "docs/reference/what-a-machine-sees.md"
     section = page.read_text().partition("## A Docker container")[2]
     variables = re.findall("`([A-Z_]+)`", section.partition(".")[0])
     assert variables == list(payload_variables(spec_in(tmp_path), Model.DOCKER))

@@ -1,4 +1,4 @@
-"""docs/virtual-machines.md says what the code does: its target is good, and so are its figures."""
+"""docs/grid-sites/virtual-machines.md says what the code does: its target is good, and so are its figures."""
 
 import os
 import re
@@ -14,7 +14,7 @@ from vacnet.fetch.images import CONFIRM_SECONDS
 from vacnet.machines.lifecycle import GRACE_SECONDS
 
 DOCS = Path(__file__).parents[3] / "docs"
-PAGE = (DOCS / "virtual-machines.md").read_text()
+PAGE = (DOCS / "grid-sites/virtual-machines.md").read_text()
 HOST = HostDefaults(
     node_name="wn01.example.org",
     processors=8,

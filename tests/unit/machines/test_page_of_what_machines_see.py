@@ -1,4 +1,4 @@
-"""docs/what-a-machine-sees.md tells what the code gives: no key more, none less."""
+"""docs/reference/what-a-machine-sees.md tells what the code gives: no key more, none less."""
 
 import re
 from pathlib import Path
@@ -19,7 +19,7 @@ from vacnet.machines.user_data import AUTOMATIC
 from vacnet.quantities import size
 
 PATTERNS_OF_OPTIONS = {"option_XXX", "file_XXX", "user_data_option_XXX", "user_data_file_XXX"}
-PAGE = (Path(__file__).parents[3] / "docs/what-a-machine-sees.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/reference/what-a-machine-sees.md").read_text()
 
 
 def section(title):

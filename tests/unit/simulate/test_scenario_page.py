@@ -1,4 +1,4 @@
-"""docs/simulate.md tells every key that a scenario may have, and its commands are taken as they stand."""
+"""simulate.md tells every key that a scenario may have, and its commands are taken as they stand."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from vacnet.cli.files import read_scenario_file
 from vacnet.simulate.scenario import HOSTS, NETWORK, PAYLOAD, TOP
 
 ROOT = Path(__file__).parents[3]
-PAGE = (ROOT / "docs" / "simulate.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/operating/simulate.md").read_text(encoding="utf-8")
 WRITTEN = [PAGE, *(path.read_text(encoding="utf-8") for path in (ROOT / "conf" / "scenarios").glob("*.toml"))]
 LINES = "\n".join(WRITTEN).replace("\\\n", " ")
 COMMANDS = sorted(set(re.findall(r"vacnet simulate .*?(?=  #|$)", LINES, re.MULTILINE)))

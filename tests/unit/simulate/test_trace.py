@@ -125,7 +125,7 @@ def test_a_trace_that_cannot_be_used_is_named_with_the_line_of_the_scenario(read
 
 
 def test_the_page_s_conversion_of_a_slurm_log_gives_a_trace(read):
-    page = (Path(__file__).parents[3] / "docs" / "simulate.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[3] / "docs/operating/simulate.md").read_text(encoding="utf-8")
     (program,) = re.findall(r"awk -F'\|' '(.*?)'", page)
     log = "101|1767600000|78|1|500\n102|1767600060|3600|1|501\n"
     made = subprocess.run(("awk", "-F|", program), input=log, text=True, capture_output=True, check=True)

@@ -30,7 +30,7 @@ SETTINGS = {
 
 def reference() -> str:
     """Return the part of the page of settings that lists them all."""
-    page = PAGES["docs/settings.md"]()
+    page = PAGES["docs/reference/settings.md"]()
     return page[page.index("\n## Options of targets") :]
 
 
@@ -42,11 +42,11 @@ def test_the_page_is_what_its_table_makes(path: str) -> None:
 
 def test_a_table_without_a_place_in_its_document_is_an_error():
     with pytest.raises(ValueError, match="has no line"):
-        with_blocks("docs/events.md", table("a | b", []))
+        with_blocks("docs/reference/events.md", table("a | b", []))
 
 
 def test_the_numbers_in_the_text_about_the_dashboard_are_those_of_the_code():
-    text = " ".join((ROOT / "docs/dashboard.md").read_text().split())
+    text = " ".join((ROOT / "docs/operating/dashboard.md").read_text().split())
     assert f"about {BYTES_MAX >> 20} MiB" in text
     assert ("three days" in text, RETENTION_SECONDS) == (True, 3 * 86_400)
 

@@ -1,7 +1,7 @@
 """The keys of the dashboard, and the orders that some of them give.
 
-`KEYS` is the only list of keys: the screen, the footer, `?` and `docs/dashboard.md` all use it. A letter
-means the same in every pane. Orders can be given only with `--write`, and go to other hosts by ssh.
+`KEYS` is the only list of keys: the screen, the footer, `?` and `docs/operating/dashboard.md` all use it. A
+letter means the same in every pane. Orders can be given only with `--write`, and go to other hosts by ssh.
 Otherwise the dashboard shows the command to run instead, quoted so that it can be copied.
 """
 

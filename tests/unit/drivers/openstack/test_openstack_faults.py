@@ -142,7 +142,7 @@ async def site(tmp_path, monkeypatch):
 
 @pytest.mark.engine("curl")
 async def test_the_script_of_the_page_reports_back(site):
-    page = (Path(__file__).parents[4] / "docs/openstack.md").read_bytes()
+    page = (Path(__file__).parents[4] / "docs/operating/openstack.md").read_bytes()
     (site.harness.sources.body,) = re.findall(rb"(#!/bin/sh\n.*\n)poweroff", page)
     async with site.factory():
         uuid = await site.start()
