@@ -1,3 +1,3 @@
-"""vacnet: a peer-to-peer cluster of factories that make machines for a site's targets."""
+"""vacnet: a peer-to-peer cluster that starts queue workers and grid pilots."""
 
-__version__ = "0.38.0"
+__version__ = "0.39.0"

@@ -1,6 +1,6 @@
 """Checks the proof of `vacnet why --json`: works out every number again, from the numbers beside it.
 
-It knows the rules of `docs/operating/why.md` and nothing of vacnet's code.
+It knows the rules of `docs/development/decisions/by-hand.md` and nothing of vacnet's code.
 """
 
 from __future__ import annotations

@@ -92,7 +92,7 @@ _OPTION_GROUPS = (
     ),
     _Group(
         "Health checks, prologs and epilogs",
-        "These options run your own programs [inside workers](../workers/health-checks.md) or "
+        "These options run your own programs [inside workers](../workers/busy-workers.md#health-checks) or "
         "[on the host](../operating/site-commands.md).",
         "worker_health_command worker_health_seconds health_command prolog_command epilog_command",
     ),
@@ -139,10 +139,10 @@ _PURPOSES = {
     "": "Write these keys at the top of the file, above the first section. Only pilots and wrapper scripts "
     "need `user_data_options` and `user_data_files`.",
     "runtimes.process": "This section applies to workers that run as programs on the host.",
-    "runtimes.docker": "This section applies to [containers](../workers/containers.md) under Docker or "
+    "runtimes.docker": "This section applies to [containers](../workers/own-image.md#podman) under Docker or "
     "Podman.",
     "runtimes.apptainer": "This section applies to [Apptainer "
-    "containers](../workers/containers.md#apptainer).",
+    "containers](../workers/own-image.md#apptainer).",
     "control": "The `vacnet` command talks to the factory through the control socket.",
     "metrics": "The factory serves [metrics](metrics.md) for Prometheus.",
     "runtimes.libvirt": "**Only for [virtual machines](../grid-sites/virtual-machines.md)** that run on "

@@ -168,8 +168,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     init: Annotated[bool, Setting(boolean())] = False
     """Runs the engine's init process in the container, which cleans up after orphaned processes."""
     worker_health_command: Annotated[tuple[str, ...], Setting(program.CHECK)] = ()
-    """A [health check](../workers/health-checks.md) that runs inside each long-running worker. A worker that
-    fails it three times in a row is replaced. A line is run by `/bin/sh`, and a list without a shell."""
+    """A [health check](../workers/busy-workers.md#health-checks) that runs inside each long-running worker. A
+    worker that fails it three times in a row is replaced. A line is run by `/bin/sh`, and a list without a
+    shell."""
     worker_health_seconds: Annotated[int, Setting(integer(1, 3600))] = 30
     """The pause between two runs of `worker_health_command`. A run may take this long, but at least 30
     seconds."""
@@ -192,11 +193,11 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     network: Annotated[str, Setting(NETWORK)] = Network.NAT
     """With `nat`, a virtual machine reaches the network through its host, and a process shares the host's
     network. With `none`, a virtual machine has no network card. With `private`, a process has [its own ports
-    and loopback interface](../workers/private-docker.md). With `docker:NAME`, a container joins that Docker
-    network."""
+    and loopback interface](../workers/sandbox.md#a-private-network-and-docker-engine). With `docker:NAME`, a
+    container joins that Docker network."""
     private_docker: Annotated[bool, Setting(boolean())] = False
-    """Gives each process machine [a rootless Docker engine](../workers/private-docker.md) and a private
-    network."""
+    """Gives each process machine [a rootless Docker
+    engine](../workers/sandbox.md#a-private-network-and-docker-engine) and a private network."""
     registry_mirror: Annotated[str, Setting(or_empty(patterns.REGISTRY))] = ""
     """A registry that `private_docker` tries before Docker Hub, such as `http://mirror.example.org:5000`."""
     min_processors: Annotated[int, Setting(PROCESSORS, pipe=True)] = 1
@@ -304,8 +305,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """Maps exit codes to shutdown codes, for machines that write no shutdown message. Use 390 for a worker
     that exits when its queue is empty, whether or not it has done any work."""
     min_machines_running: Annotated[int, Setting(integer(0, 10_000))] = 0
-    """The number of long-running workers that [always run](../workers/minimum.md) in the whole space, and
-    never give way to other targets. Without `queue` or `work_command`, exactly this many run."""
+    """The number of long-running workers that [always run](../workers/scaling.md#workers-that-always-run) in
+    the whole space, and never give way to other targets. Without `queue` or `work_command`, exactly this many
+    run."""
     max_machines_running: Annotated[int, Setting(_LIMIT)] = 0
     """The maximum number of the target's machines in the whole space. 0 means no limit."""
     max_processors_running: Annotated[int, Setting(_LIMIT)] = 0

@@ -150,7 +150,7 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     has no effect in a cloud."""
     memory_bytes: Annotated[int | str, Setting(or_empty(_HOST_MEMORY), key="memory")] = ""
     """The memory that machines can use in total. With `auto`, this is
-    [the host's memory less a reserve](../operating/host-size.md#memory). The default is
+    [the host's memory less a reserve](../operating/hosts.md#memory). The default is
     `memory_per_processor` for each of the `processors`."""
     memory_bytes_per_processor: Annotated[
         int, Setting(MEMORY, key="memory_per_processor", vac=("mb_per_cpu", "mb_per_processor"))
@@ -176,7 +176,7 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
         float, Setting(number(0.1, 1000), vac=("overload_per_cpu", "overload_per_processor"))
     ] = 1.25
     """No machines start while the load average, divided by the host's total number of processors, is higher
-    than this value. [Extra threads of workers](../operating/host-size.md#load) do not count."""
+    than this value. [Extra threads of workers](../operating/hosts.md#load) do not count."""
     overflow_after_seconds: Annotated[int, Setting(_OVERFLOW_DELAY)] = 0
     """Keeps this factory [in reserve](../operating/overflow.md). It then starts machines only for jobs that
     have waited in a queue for this long, and for which the regular factories have no room. By default, a

@@ -1,6 +1,6 @@
 """`vacnet why --full` and `--at`: the proof of why machines of a target are or are not starting on a factory.
 
-It can be checked by hand: it shows how each number was calculated, and `docs/operating/why.md` has the rules.
+It shows how each number was calculated, and `docs/development/decisions/by-hand.md` has the rules.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Why a target was or was not chosen: all inputs of the decision, so that it can be checked by hand.
 
-Every number comes from the function that the decision itself uses. `docs/operating/why.md` explains how to
-read them.
+Every number comes from the function that the decision itself uses.
+`docs/development/decisions/by-hand.md` explains how to read them.
 """
 
 from __future__ import annotations

@@ -335,7 +335,7 @@ def test_an_engine_without_an_init_program_runs_the_command_with_a_warning(witho
 
 @only_on(BWRAP)
 def test_the_commands_of_the_manual_work(host):
-    (block,) = blocks_of(ROOT / "docs/workers/exec.md")
+    (block,) = blocks_of(ROOT / "docs/operating/exec.md")
     vacnet = f'vacnet() {{ shift 2; {shlex.join(host.words())} "$@"; }}\n'
     done = subprocess.run(["sh", "-ec", vacnet + block.text], input=b"", capture_output=True, check=True)
     assert (b"VACNET_PROCESSORS=1" in done.stdout, b"uid=" in done.stdout) == (True, True)

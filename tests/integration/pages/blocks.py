@@ -20,8 +20,12 @@ _ANY_BLOCK = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
 
 ROOT = Path(__file__).parents[3]
 GENERATED = ("settings", "events", "metrics", "json")
-FOR_USERS = sorted(page for page in ROOT.glob("docs/*/*.md") if page.parent.name != "development")
-MANUAL = [page for page in FOR_USERS if page.stem not in GENERATED]
+
+MANUAL = sorted(
+    page
+    for page in ROOT.glob("docs/*/*.md")
+    if page.parent.name != "development" and page.stem not in GENERATED
+)
 """The pages for users that are written by hand."""
 
 

@@ -15,7 +15,7 @@ def test_an_adopted_worker_that_fails_its_edited_check_is_replaced(make_site):
     site.do(Block("vacnet config init --space vac.example.org"))
     site.do(Block('[runtimes.process]\nprocess_user = "nobody"\n', file="/etc/vacnet/conf.d/host.toml"))
     site.do(Block("systemctl enable --now vacnet"))
-    target, passes, edit, fails = blocks_of(ROOT / "docs/workers/health-checks.md")
+    target, passes, edit, fails = blocks_of(ROOT / "docs/workers/busy-workers.md")
     site.do(target)
     site.do(passes)
     site.do(Block("systemctl disable --now vacnet; systemctl enable --now vacnet"))

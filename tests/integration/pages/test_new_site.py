@@ -109,7 +109,7 @@ def test_a_worker_outlives_an_upgrade_from_a_clone(hosts):
 def test_a_package_is_installed_and_a_host_is_added_and_removed(hosts):
     download_for_push(hosts.second)
     follow(hosts, "getting-started/install.md", "Install the package", "Start the first host")
-    assert "`vacnet undrain`" in follow(hosts, "operating/add-a-host.md"), "the drain was waited for"
+    assert "`vacnet undrain`" in follow(hosts, "operating/hosts.md"), "the drain was waited for"
     until(lambda: "vac02" not in hosts.first.shell("vacnet factories"), 60, "the peer list is read again")
     assert not (hosts.second.root / "etc/vacnet").exists()
 

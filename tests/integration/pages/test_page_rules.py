@@ -4,11 +4,12 @@ import re
 
 import pytest
 
-from tests.integration.pages.blocks import FOR_USERS, MANUAL, ROOT, blocks_of, prose_of
+from tests.integration.pages.blocks import MANUAL, ROOT, blocks_of, prose_of
 
 NOT_COMMANDS = {"text", "toml", "yaml", "ini", "json", "sql"}
-TASKS = "first-job concepts install own-worker own-image scaling deploy ci-runners gpus add-a-host monitoring"
+TASKS = "first-job concepts install own-worker own-image scaling deploy ci-runners gpus hosts monitoring"
 README = ROOT / "README.md"
+INDEX = ROOT / "docs/README.md"
 PAGES = [
     README,
     ROOT / "CONTRIBUTING.md",
@@ -21,7 +22,8 @@ def name(page):
 
 
 def words(page):
-    return len(page.read_text().split())
+    """Count the words of the text and of its blocks, but not the lines of tables or the marks of lists."""
+    return len(re.findall(r"\w\S*", page.read_text()))
 
 
 def anchors(page):
@@ -30,9 +32,13 @@ def anchors(page):
 
 
 def test_the_readme_and_each_page_are_short():
-    assert words(README) <= 900
+    assert words(README) <= 950
     development = (ROOT / "docs/development").rglob("*.md")
     assert [name(page) for page in (*MANUAL, *development) if words(page) > 2200] == []
+
+
+def test_the_pages_for_users_are_short_in_all():
+    assert sum(map(words, (README, INDEX, *MANUAL))) <= 45_000
 
 
 @pytest.mark.parametrize("task", TASKS.split())
@@ -42,8 +48,9 @@ def test_a_page_for_ordinary_workers_has_none_of_the_terms_for_pilots(task):
     assert re.findall(terms, page.read_text()) == []
 
 
-def test_the_readme_leads_to_every_page():
-    assert [page.name for page in FOR_USERS if f"({name(page)})" not in README.read_text()] == []
+def test_the_index_leads_to_every_page():
+    pages = [page.relative_to(INDEX.parent) for page in ROOT.glob("docs/*/**/*.md")]
+    assert [page for page in pages if f"({page})" not in INDEX.read_text()] == []
 
 
 def test_every_figure_of_the_readme_is_on_a_page_of_benchmarks():

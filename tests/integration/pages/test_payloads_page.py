@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from pathlib import Path
@@ -46,6 +47,21 @@ def test_a_site_runs_the_first_payload_and_that_of_the_pipe(make_site) -> None:
     printed = "".join(map(site.do, blocks_of(DOCS / "grid-sites/payloads-and-pipes.md")))
     assert "200 said hello" in printed
     assert "300 nothing in north" in printed
+
+
+@pytest.mark.slow
+def test_a_site_that_subscribes_gets_the_targets_of_the_pipe(site) -> None:
+    """The host has no engines, so nothing starts. The tests of Docker and libvirt run such targets."""
+    payload = {"user_data": "https://experiment.example.org/payload", "target_share": 1}
+    container = {"suffix": "container", "machine_model": "docker", "root_image": "docker://pilot"}
+    vm = {"suffix": "vm", "machine_model": "vm", "root_image": "https://experiment.example.org/disk"}
+    pipe = json.dumps({"machinetypes": [container | payload, vm | payload]})
+    site.do(Block(pipe, file="/etc/vacnet/www/experiment.pipe"))
+    no_libvirt = '[runtimes.libvirt]\nuri = "qemu+unix:///system?socket=/nonexistent"\n'
+    site.do(Block(no_libvirt, file="/etc/vacnet/conf.d/libvirt.toml"))
+    site.do(START)
+    _, listed = map(site.do, blocks_of(DOCS / "grid-sites/pilots.md"))
+    assert re.findall(r"experiment-(\w+) .*50%", listed) == ["container", "vm"], listed
 
 
 @pytest.mark.slow

@@ -19,7 +19,7 @@ def test_a_machine_ends_with_the_message_of_its_container(make_site):
         site.do(Block("vacnet config init --space vac.example.org"))
         site.do(Block(HOST, file="/etc/vacnet/conf.d/host.toml"))
         site.do(Block("systemctl enable --now vacnet"))
-        *_, ended = map(site.do, blocks_of(ROOT / "docs/workers/private-docker.md"))
+        *_, ended = map(site.do, blocks_of(ROOT / "docs/workers/sandbox.md"))
         assert "300 hello from a container" in ended
         doctor = site.do(Block("vacnet doctor --json --config /etc/vacnet || true"))
         assert "process.services" in doctor

@@ -35,7 +35,7 @@ def two_cpus():
 
 
 def start_as_the_page_says(site, app):
-    page = (ROOT / "docs/operating/host-size.md").read_text()
+    page = (ROOT / "docs/operating/hosts.md").read_text()
     host, target = re.findall(r"^```toml\n\[.*?\]\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
     shop = Shop(site, app, f"idle_seconds = {IDLE_SECONDS}\n{target}")
     space = Space.make(site.directory / "s", 1, name="small", processors=2, fragment=shop.settings)

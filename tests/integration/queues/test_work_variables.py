@@ -1,4 +1,4 @@
-"""The example of `work_variables` in docs/workers/examples.md, with a real factory and a real server."""
+"""The example of `work_variables` in docs/workers/queues.md, with a real factory and a real server."""
 
 import re
 
@@ -17,7 +17,7 @@ def test_a_missing_password_is_named_until_the_file_has_it(site):
     redis.run("config", "set", "requirepass", PASSWORD)
     variables.touch(0o600)
     example = re.search(
-        r"```toml\n([^`]*work_variables[^`]*)```", (ROOT / "docs/workers/examples.md").read_text()
+        r"```toml\n([^`]*work_variables[^`]*)```", (ROOT / "docs/workers/queues.md").read_text()
     )[1]
     example = example.replace("shop.env", str(variables)).replace(
         "redis.example.org", f"127.0.0.1 -p {redis.port}"

@@ -1,4 +1,4 @@
-"""`vacnet why` as text, in every state of a window; the page in docs/ shows some of them."""
+"""`vacnet why` as text, in every state of a window; the pages in docs/ show some of them."""
 
 import re
 from pathlib import Path
@@ -31,7 +31,7 @@ from vacnet.decide.shares import Choice, Contender, Deficit, Quota
 from vacnet.decide.tickets import NO_CAP
 from vacnet.view.reasons import VETOES
 
-PAGE = Path(__file__).parents[3] / "docs/operating/why.md"
+DOCS = Path(__file__).parents[3] / "docs"
 NAMES = ("vac01.example.org", "vac02.example.org", "vac03.example.org")
 LOTS = ("358baed30bab630a", "85e627dab4f62cec", "a51052e40da0c508")
 
@@ -333,8 +333,10 @@ def answer_on_an_overloaded_host():
     return answer(why, 100, space(factories, (make_target("shop", share=1.0, processors=8),)))
 
 
-def test_the_page_shows_what_is_printed():
-    blocks = PAGE.read_text(encoding="utf-8").split("```")[1::2]
+def test_the_pages_show_what_is_printed():
+    pages = ("operating/troubleshooting.md", "development/decisions/by-hand.md")
+    text = "".join((DOCS / page).read_text(encoding="utf-8") for page in pages)
+    blocks = [block for block in text.split("```")[1::2] if block.startswith("text")]
     assert blocks[0].strip("\n") == f"text\n$ vacnet why shop\n{answer_on_an_overloaded_host()}"
     assert blocks[1].strip("\n") == f"text\n$ vacnet why idle\n{answer(IDLE, 100)}"
     assert blocks[2].strip("\n") == f"text\n$ vacnet why idle --full\n{proof(IDLE, 100)}"
