@@ -60,7 +60,7 @@ def own_tls_url(settings: MetadataSettings) -> str:
     url = urlsplit(remote_address(settings)[2])
     if url.scheme == "https" or not settings.variables_over_tls:
         return ""
-    if url.path:
+    if url.path:  # without a path, a proxy looks like NAT and goes unnoticed
         raise UnavailableError(
             "metadata.no-tls",
             f'commands and variables go to servers over TLS, but url in [metadata] is "{settings.url}", '

@@ -40,6 +40,7 @@ class TraceSource(NamedTuple):
     """The trace that a payload names."""
 
     path: Path
+    """A relative one starts at the scenario's directory, or at the working directory if `--set` gives it."""
     groups: frozenset[int] | None
     """Whose jobs the target takes; None: those of all groups that no other target names."""
     place: Place

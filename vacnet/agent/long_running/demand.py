@@ -99,6 +99,10 @@ class LongRunningDemand(DemandSource):
         return JudgedEnd(replace(outcome, blame=Blame.TARGET), ran_jobs=True)
 
     def slots_starting(self, status: TargetStatus, rows: Collection[TargetRow]) -> int:
+        """Without a count of running jobs, any worker younger than `fizzle_seconds` may still take a job.
+
+        After a burst of jobs, a factory in reserve can therefore wait that long, even with a shorter delay.
+        """
         if status.demand.kind is not DemandKind.LONG_RUNNING or counts_all_running(status):
             return 0
         young = sum(row.machines_starting + row.machines_running - row.proven_running for row in rows)
