@@ -53,7 +53,11 @@ class Resources(msgspec.Struct, frozen=True):
         return min(self.gpus, sum(free > 0 for free in self.gpu_places)) if self.gpu_places else self.gpus
 
     def sharing_gpus(self, machines_per_gpu: int) -> Resources:
-        """Return what a host offers if so many machines can use each of its GPUs."""
+        """Return what a host offers if so many machines can use each of its GPUs.
+
+        After the setting is lowered, no machine starts until the total is below the new limit, even if one
+        GPU is idle by then.
+        """
         if machines_per_gpu == 1:
             return self
         return replace(self, gpus=self.gpus * machines_per_gpu, gpu_places=(machines_per_gpu,) * self.gpus)

@@ -2,6 +2,9 @@
 
 An engine cannot end such a command. So the check gets a variable that its processes inherit, and they are
 killed from this host or, if the factory may not do that, by a script in the container.
+
+Podman keeps two small `conmon` processes after each check, for `exit_command_delay` in containers.conf(5),
+which is five minutes by default.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Reads what an engine says about the `HEALTHCHECK` of a container's image, which it runs by itself."""
+"""Reads what an engine says about the `HEALTHCHECK` of a container's image, which it runs by itself.
+
+Podman runs it only on hosts with systemd, and Apptainer never does.
+"""
 
 from __future__ import annotations
 

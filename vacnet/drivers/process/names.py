@@ -4,6 +4,9 @@ ssh and Java take the home directory from the user database and not from `$HOME`
 the name of their host. So the sandbox gets copies of the host's files with entries of its own, as a container
 does. Everything else is looked up as on the host, also in LDAP or DNS.
 
+A running machine does not see an edit of such a file on the host. If the host replaces the file, as `useradd`
+does, the kernel removes the mount, and the machine sees the new file without its own entries.
+
 Sources: passwd(5), nsswitch.conf(5), nss-myhostname(8).
 """
 

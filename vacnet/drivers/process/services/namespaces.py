@@ -9,6 +9,8 @@ The inner one owns the network. In it the machine's user keeps its number, so th
 `--user $(id -u)` can write to the job's files, as with an engine that runs as root. rootlesskit cannot map
 ids in this way, and would put the engine into another network than the job.
 
+The job keeps the host's /sys, so its /sys/class/net lists the host's interfaces and not its own.
+
 Sources: user_namespaces(7), network_namespaces(7), the kernel's Documentation/networking/ip-sysctl.rst.
 """
 
