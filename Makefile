@@ -45,7 +45,7 @@ COMPILE := $(PYTHON_BIN) -m pytest --collect-only --tier quick >/dev/null 2>&1
 WITH_ENGINES := $(PYTHON_BIN) -m tests.engines run --
 
 .DEFAULT_GOAL := help
-.PHONY: help demo testbed test test-medium test-all test-clock test-newcomer wording fuzz check bench deb rpm lock clean environment
+.PHONY: help demo testbed test test-medium test-all test-clock test-newcomer wording fuzz check docs bench deb rpm lock clean environment
 
 help: ## list these targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -105,6 +105,13 @@ check: ## style, types, layers, sizes and names
 	.venv/bin/mypy
 	.venv/bin/mypy --scripts-are-modules conf/examples/ci-runner/forge conf/examples/ci-runner/runner
 
+docs: ## the manual as a site with search, in build/site; fails on a broken link
+	@tools/bootstrap docs
+	@rm -rf build/site build/doctrees
+	@build/venv/bin/sphinx-build --quiet --fail-on-warning --conf-dir tools/site --doctree-dir build/doctrees . build/site
+	@echo "vacnet: open build/site/index.html in a browser. Search also shows excerpts if you serve the site:"
+	@echo "    python3 -m http.server --bind 127.0.0.1 --directory build/site"
+
 bench: ## measure; BENCH="start-up decide": only these, BASE=COMMIT: as ratios to an older commit
 	@tools/bootstrap dev
 	@$(PYTHON_BIN) -m tools.bench $(BENCH) $(if $(BASE),--base $(BASE)) $(if $(JSON),--json $(JSON))
@@ -121,5 +128,5 @@ lock: ## resolve requirements/*.txt again (needs uv: .venv/bin/pip install uv)
 	@tools/lock
 
 clean: ## remove what was made here, the environment too
-	rm -rf .venv .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis .coverage demo-out dist
+	rm -rf .venv .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis .coverage demo-out dist build
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
