@@ -2,17 +2,20 @@
 
 Needs root. The programs are those of the tests; with `ENGINES=install`, missing ones are installed.
 All of them run in a network name space that has only loopback.
+`TIMES=FILE` saves the times of the jobs, which `competing_plot` draws.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
+import os
 import random
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
+from pathlib import Path
 
 import msgspec
 
@@ -20,6 +23,7 @@ from tests.engines.loopback import only_loopback
 from tests.integration.examples.site import Site
 from tests.integration.queues.applications import Application
 from tests.integration.queues.brokers import Redis
+from tools.bench.competing_plot import BACKLOGS, FIXED_WORKERS, PLACES, TRICKLE, Job, Run
 from tools.bench.figure import Figure, quantile
 from tools.bench.long_running import FLAGS
 from tools.bench.programs import why_missing
@@ -27,10 +31,8 @@ from tools.bench.table import BENCHES
 from tools.waiting import eventually
 
 KINDS = ("celery", "rq")
-BACKLOGS, TRICKLE = ("first", "second", "third"), "trickle"
 FACTORIES, PROCESSORS, WORKER_MEMORY = 3, 16, "8 GiB"
 """A factory offers 2 GiB for each processor, so four workers take all its memory."""
-PLACES, FIXED_WORKERS = 12, 3
 JOB_SECONDS = 3.0
 TRICKLE_SECONDS, TRICKLE_GAP_SECONDS = 0.2, 4.0
 IN_TURN_RATIO_MAX, AT_ONCE_RATIO_MAX, EXTRA_WAIT_SECONDS_MAX = 1 / 3, 1.1, 0.1
@@ -101,6 +103,15 @@ class _Queue:
         times = ((self._submitted[job], at) for job, at in self.app.times("start"))
         return [started - submitted for submitted, started in times if since <= submitted < until]
 
+    def jobs(self, since: float, until: float) -> list[Job]:
+        """Return the jobs that were submitted in a period, with times that count from its beginning."""
+        starts, ends = dict(self.app.times("start")), dict(self.app.times("end"))
+        return [
+            Job(self.app.queue, at - since, starts[job] - since, ends[job] - since)
+            for job, at in self._submitted.items()
+            if since <= at < until
+        ]
+
     def count_not_run_once(self) -> int:
         starts, ends = Counter(self.app.started()), Counter(self.app.ended())
         return sum((starts[job], ends[job]) != (1, 1) for job in self._submitted)
@@ -115,6 +126,10 @@ class _Phase(msgspec.Struct, frozen=True):
     ended: float
     seconds: list[float]
     """For each of `BACKLOGS`."""
+
+
+def _jobs_of(queues: Iterable[_Queue], phase: _Phase) -> list[Job]:
+    return [job for queue in queues for job in queue.jobs(phase.began, phase.ended)]
 
 
 class _Comparison:
@@ -136,17 +151,19 @@ class _Comparison:
         self._site.start("".join(queue.target() for queue in self._ours.values()), FACTORIES, PROCESSORS)
         await self._ours[TRICKLE].await_workers(1)
 
-    async def run(self) -> list[Figure]:
+    async def run(self) -> tuple[list[Figure], Run]:
         """The fixed workers of different queues do not affect each other, so one run serves both phases."""
         async with asyncio.TaskGroup() as tasks:
             trickle = tasks.create_task(self._trickle())
-            fixed = [tasks.create_task(self._fixed[name].work_off(self._jobs)) for name in BACKLOGS]
-            phases = [await self._in_turn(), await self._at_once()]
+            in_turn, fixed = await self._in_turn(tasks)
+            phases = [in_turn, await self._at_once()]
             trickle.cancel()
         for side in (self._ours, self._fixed):
             await side[TRICKLE].await_ends()
         floors = [task.result() for task in fixed]
-        return [*(one for phase in phases for one in self._figures(phase, floors)), *self._totals()]
+        figures = [one for phase in phases for one in self._figures(phase, floors)]
+        run = Run(_jobs_of(self._fixed.values(), in_turn), _jobs_of(self._ours.values(), in_turn))
+        return [*figures, *self._totals()], run
 
     async def _trickle(self) -> None:
         queues = [self._ours[TRICKLE], self._fixed[TRICKLE]]
@@ -156,10 +173,13 @@ class _Comparison:
             for queue in queues:
                 queue.submit(TRICKLE_SECONDS)
 
-    async def _in_turn(self) -> _Phase:
-        began = time.time()
-        seconds = [await self._ours[name].work_off(self._jobs) for name in BACKLOGS]
-        return _Phase("in turn", IN_TURN_RATIO_MAX, began, time.time(), seconds)
+    async def _in_turn(self, tasks: asyncio.TaskGroup) -> tuple[_Phase, list[asyncio.Task[float]]]:
+        """Both sides get each backlog at the same moment. The fixed workers are still busy afterwards."""
+        began, seconds, fixed = time.time(), [], []
+        for name in BACKLOGS:
+            fixed.append(tasks.create_task(self._fixed[name].work_off(self._jobs)))
+            seconds.append(await self._ours[name].work_off(self._jobs))
+        return _Phase("in turn", IN_TURN_RATIO_MAX, began, time.time(), seconds), fixed
 
     async def _at_once(self) -> _Phase:
         began = time.time()
@@ -193,12 +213,14 @@ def measure(seconds: float) -> Iterator[Figure]:
     jobs = math.ceil(3 * seconds * PLACES / JOB_SECONDS)
     with only_loopback(), ExitStack() as sites:
         comparisons = [_Comparison(sites.enter_context(Site()), kind, jobs) for kind in KINDS]
-        yield from asyncio.run(_run_all(comparisons))
+        figures, runs = zip(*asyncio.run(_run_all(comparisons)), strict=True)
+    for of_library in figures:
+        yield from of_library
+    if file := os.environ.get("TIMES"):
+        Path(file).write_bytes(msgspec.json.encode(dict(zip(KINDS, runs, strict=True))))
 
 
-async def _run_all(comparisons: list[_Comparison]) -> list[Figure]:
+async def _run_all(comparisons: list[_Comparison]) -> list[tuple[list[Figure], Run]]:
     for one in comparisons:
         await one.start()
-    return [
-        figure for figures in await asyncio.gather(*(one.run() for one in comparisons)) for figure in figures
-    ]
+    return await asyncio.gather(*(one.run() for one in comparisons))
