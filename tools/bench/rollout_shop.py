@@ -18,6 +18,9 @@ from tools.waiting import until
 
 WORKER_COUNT = 12
 OLD, GOOD, CRASHING = "old", "good", "crashing"
+FAILING, FAILING_AT_ONCE = "failing", "failing-at-once"
+ALL_JOBS_FAIL = (FAILING, FAILING_AT_ONCE)
+"""Their workers start and keep running. A job raises an exception after its usual time, or at once."""
 VISIBLE = WORKERS.parent
 """What a worker needs besides /usr. Sandboxes hide /tmp."""
 PATIENCE_SECONDS, DRAIN_SECONDS = 120.0, 40.0
@@ -26,14 +29,18 @@ _PROGRAM = """\
 import random, time, uuid
 import rq
 
-if "{version}" == "{crashing}":
+if {crashes}:
     raise ImportError("this version is broken")
 WORKER = uuid.uuid4().hex
 
 def work(number):
     store = rq.get_current_job().connection
     store.rpush("log", f"start {{number}} {version} {{WORKER}} {{time.time()}}")
-    time.sleep(random.Random(number).uniform(4, 6))
+    if {sleeps}:
+        time.sleep(random.Random(number).uniform(4, 6))
+    if {fails}:
+        store.rpush("log", f"fail {{number}} {version} {{WORKER}} {{time.time()}}")
+        raise KeyError("currency")
     store.rpush("log", f"end {{number}} {version} {{WORKER}} {{time.time()}}")
 """
 _FEEDER = f"""\
@@ -74,7 +81,7 @@ class Shop:
         return [str(WORKERS / "bin/rq"), "worker", *flags.split()]
 
     def log(self) -> list[Entry]:
-        """Return the starts and ends of all jobs so far, oldest first."""
+        """Return the starts, ends and failures of all jobs so far, oldest first."""
         lines = map(str.split, self._store.lrange("log", 0, -1))
         return [Entry(event, job, version, worker, float(at)) for event, job, version, worker, at in lines]
 
@@ -93,7 +100,7 @@ class Shop:
         sent = int(self._store.get("sent"))
 
         def lost() -> int:
-            return sent - len({one.job for one in self.log() if one.event == "end"})
+            return sent - len({one.job for one in self.log() if one.event != "start"})
 
         with suppress(TimeoutError):
             until(lambda: not lost(), DRAIN_SECONDS, "all jobs have ended")
@@ -102,11 +109,20 @@ class Shop:
 
 
 def fewest_working(log: Sequence[Entry], first_wall: float, last_wall: float) -> int:
-    """Return the minimum between two times. A worker works from its first job to the end of its last."""
+    """Return the minimum between two times. A worker works from its first job to the end of its last.
+
+    One that fails all its jobs never works.
+    """
+    log = [one for one in log if one.version not in ALL_JOBS_FAIL]
     began = {one.worker: one.wall for one in reversed(log)}
     ended = {one.worker: one.wall for one in log}
     times = [first_wall, *(at for at in ended.values() if first_wall <= at <= last_wall)]
     return min(sum(began[one] <= at < ended[one] for one in began) for at in times)
+
+
+def count_failed(log: Sequence[Entry], last_wall: float) -> int:
+    """Return how many jobs had failed by a time."""
+    return sum(one.event == "fail" and one.wall <= last_wall for one in log)
 
 
 @contextmanager
@@ -115,9 +131,14 @@ def running_shop(inside: Callable[[Sequence[str]], Sequence[str]], address: str)
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shop-", dir=VISIBLE)))
         directory.chmod(0o755)
-        for version in (OLD, GOOD, CRASHING):
+        for version in (OLD, GOOD, CRASHING, *ALL_JOBS_FAIL):
             (directory / version).mkdir()
-            program = _PROGRAM.format(version=version, crashing=CRASHING)
+            program = _PROGRAM.format(
+                version=version,
+                crashes=version == CRASHING,
+                sleeps=version != FAILING_AT_ONCE,
+                fails=version in ALL_JOBS_FAIL,
+            )
             (directory / version / "shop.py").write_text(program, encoding="utf-8")
 
         def start(words: Sequence[str]) -> subprocess.Popen[bytes]:

@@ -15,7 +15,15 @@ from tests.engines.loopback import only_loopback
 from tests.engines.nomad import find_nomad
 from tests.integration.hosts.site import booted_site
 from tools.bench.nomad import running_nomad
-from tools.bench.rollout_shop import OLD, PATIENCE_SECONDS, VISIBLE, WORKER_COUNT, Shop, running_shop
+from tools.bench.rollout_shop import (
+    ALL_JOBS_FAIL,
+    OLD,
+    PATIENCE_SECONDS,
+    VISIBLE,
+    WORKER_COUNT,
+    Shop,
+    running_shop,
+)
 from tools.engine import pack
 from tools.waiting import until
 
@@ -28,7 +36,7 @@ Deploy = Callable[[str], CompletedProcess[str]]
 """Runs the system's command for a version."""
 
 _TARGET = """\
-[targets.{name}]
+[targets.shop]
 target_share = 1
 command = "{command}"
 memory_per_processor = "256 MiB"
@@ -80,23 +88,24 @@ def expect(done: CompletedProcess[str], *, fails: bool = False) -> None:
 
 
 @contextmanager
-def vacnet(commit: str | None = None) -> Iterator[tuple[Shop, Deploy]]:
-    """Run three hosts with sshd and four processors each, with today's code or that of a commit."""
+def vacnet() -> Iterator[tuple[Shop, Deploy]]:
+    """Run three hosts with sshd and four processors each."""
     with booted_site(3) as site:
-        admin, name = site.hosts[0], commit or "shop"  # machines with the same id would share a cgroup
-        for host in site.hosts:
-            host.install(commit)
+        admin = site.hosts[0]
         admin.write("/etc/vacnet/peers.toml", f"peers = {[host.name for host in site.hosts]}\n")
         site.start_factories()
         with running_shop(lambda words: admin.command(*words), admin.address) as shop:
 
             def push(version: str, *flags: str) -> CompletedProcess[str]:
-                target = _TARGET.format(name=name, command=shlex.join(shop.command(version)), url=shop.url)
+                target = _TARGET.format(command=shlex.join(shop.command(version)), url=shop.url)
                 admin.write("/etc/vacnet/conf.d/shop.toml", target)
                 return _run(admin.command("vacnet", "config", "push", "--yes", *flags))
 
+            def deploy(version: str) -> CompletedProcess[str]:
+                return push(version, "--undo-on-failure" if version in ALL_JOBS_FAIL else "--wait")
+
             expect(push(OLD))
-            yield shop, lambda version: push(version, "--wait")
+            yield shop, deploy
 
 
 @contextmanager
