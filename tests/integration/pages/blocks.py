@@ -2,7 +2,8 @@
 
 In a page's fenced blocks the first word is the language, and the rest says what a test does with it:
 `file=PATH` writes the block to a file, `tested` runs it as a shell script, `until=PATTERN` runs it again
-until its output matches; `on=HOST` says on which of several hosts. One without any of these is for reading.
+until its output matches; `on=HOST` says on which of several hosts, if not on the first. A block without any
+of these is for reading.
 """
 
 from __future__ import annotations

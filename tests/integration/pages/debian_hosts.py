@@ -183,7 +183,7 @@ class DebianHosts(ExitStack):
         self._switch = process.pid
 
     def do(self, block: Block) -> str:
-        hosts = [host for host in self.all if block.host in {host.name, EVERY_HOST}]
+        hosts = [host for host in self.all if (block.host or self.first.name) in {host.name, EVERY_HOST}]
         assert hosts, block
         return "".join(host.do(block) for host in hosts)
 
