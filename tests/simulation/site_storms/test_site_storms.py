@@ -12,12 +12,14 @@ import vacnet
 from tests.simulation.site_storms.faults import Flaw, Kind, facts_of
 from tests.simulation.site_storms.plan import draw
 from tests.simulation.site_storms.run import COMMAND, failure_of
+from tests.simulation.site_storms.storm import Storm
 from vacnet.agent.events import AgentSettings
 from vacnet.agent.host_facts import HostFacts
 from vacnet.config.model import Target
 from vacnet.config.values import declared_in
 
-QUICK = (117, 339, 5902, 8053)
+QUICK = (117, 5902, 8053)
+WITH_GOSSIP = 339
 SOURCE = Path(vacnet.__file__).parent
 ONLY_FOR_GOSSIP = {
     "space",
@@ -36,23 +38,33 @@ def test_a_site_survives_a_storm(number):
     assert failure_of(draw(number)) == ""
 
 
+@pytest.mark.medium
+def test_a_site_with_real_gossip_breaks_no_promise_during_a_storm():
+    Storm(draw(WITH_GOSSIP)).rage()
+
+
+@pytest.mark.slow
+def test_a_site_with_real_gossip_survives_a_storm():
+    assert failure_of(draw(WITH_GOSSIP)) == ""
+
+
 @pytest.mark.slow
 def test_workers_do_not_flap_beside_machines_for_one_job_each():
     assert failure_of(draw(533686686)) == ""
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 def test_a_rollout_keeps_its_floor_while_another_target_takes_room_back():
     assert failure_of(draw(783281255)) == ""
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 def test_a_probe_does_not_wait_ever_longer_for_the_room_of_spare_workers():
     assert failure_of(draw(5209810)) == ""
 
 
 def test_those_storms_have_every_kind_of_fault_on_sites_where_it_matters():
-    plans = [draw(seed) for seed in QUICK]
+    plans = [draw(seed) for seed in (*QUICK, WITH_GOSSIP)]
     assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind)
     assert min(len(plan.hosts) for plan in plans) > 1
     assert max(len(plan.targets) for plan in plans) > 1
@@ -96,8 +108,9 @@ def test_every_setting_and_fact_of_a_host_is_drawn():
 
 
 @pytest.mark.medium
-def test_a_seed_gives_the_same_storm_in_every_process():
-    words = [sys.executable, *COMMAND.split()[1:], "25", "--trace"]
+@pytest.mark.parametrize("seed", ["5902", "25"])
+def test_a_seed_gives_the_same_storm_in_every_process(seed):
+    words = [sys.executable, *COMMAND.split()[1:], seed, "--trace"]
     first, second = (subprocess.check_output(words, env=os.environ | {"PYTHONHASHSEED": one}) for one in "12")
     assert first == second
     assert b" starts " in first
