@@ -78,6 +78,7 @@ def test_the_quick_tier_runs_unmarked_tests_and_counts_the_others(tmp_path):
     assert "left out     2  medium: make test-medium\nleft out     2  slow: make test-all\n" in output
 
 
+@pytest.mark.slow
 def test_a_resumed_run_leaves_out_what_passed_until_a_run_is_complete(tmp_path):
     code, _, output = run_all(tmp_path, TROUBLES)
     assert code == pytest.ExitCode.INTERRUPTED

@@ -111,6 +111,7 @@ def test_a_backlog_gets_the_whole_site_soon_after_another_is_done(more):
     assert site.until(site.clock.now + 25).workers("second") == 12
 
 
+@pytest.mark.slow
 def test_eight_quiet_queues_on_four_processors_wait_only_seconds():
     site = CompetingSite(2, 2, **{f"q{number}": (WORKERS, trickle(120, 1)) for number in range(8)}).until(600)
     assert max(max(site.waits(f"q{number}")) for number in range(8)) < 30
@@ -185,7 +186,10 @@ def test_two_backlogs_take_turns_on_one_gpu_by_their_shares():
     assert site.longest_gap("speech") < 960
 
 
-@pytest.mark.parametrize(("hosts", "queues"), [(1, 4), (3, 7), (4, 5)])
+@pytest.mark.parametrize(
+    ("hosts", "queues"),
+    [(1, 4), pytest.param(3, 7, marks=pytest.mark.slow), pytest.param(4, 5, marks=pytest.mark.slow)],
+)
 def test_each_of_many_backlogs_is_served_within_a_quarter_of_an_hour(hosts, queues):
     names = [f"q{number}" for number in range(queues)]
     site = CompetingSite(hosts, 1, **dict.fromkeys(names, (SELDOM_POLLED, backlog(seconds=20)))).until(3000)
@@ -193,6 +197,7 @@ def test_each_of_many_backlogs_is_served_within_a_quarter_of_an_hour(hosts, queu
     assert len(site.requests()) <= 4 * queues
 
 
+@pytest.mark.slow
 def test_turns_get_longer_so_that_slow_starts_cost_a_tenth_of_the_time():
     slow = (GPU + "fizzle_seconds = 300", backlog(boot=200))
     site = CompetingSite(1, 8, gpus=1, one=slow, other=slow).until(9000)
@@ -449,6 +454,7 @@ def test_workers_with_a_small_share_are_drawn_beside_jobs_of_a_second():
     assert site.until(200).jobs_started("mail") > 0
 
 
+@pytest.mark.slow
 def test_pilots_get_a_probe_and_then_their_share_beside_an_endless_backlog():
     pilots = (PILOTS, "empty_hours = [[0, 0.1]]\nwork_seconds = 3000")
     site = CompetingSite(2, 4, workers=(WORKERS, backlog()), pilots=pilots)

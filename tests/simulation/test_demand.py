@@ -236,7 +236,7 @@ def test_the_queue_of_a_held_target_is_not_asked_until_it_is_released():
     assert run.machines("t") == []
 
 
-@pytest.mark.parametrize("hosts", [1, 3, 20])
+@pytest.mark.parametrize("hosts", [1, 3, pytest.param(20, marks=pytest.mark.slow)])
 def test_a_command_that_fails_everywhere_is_run_less_often_than_one_that_works(monkeypatch, hosts):
     run = Run(hosts, 4, EMPTY).until(60)
     break_command(monkeypatch, lambda _node: True)

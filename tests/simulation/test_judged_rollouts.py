@@ -33,7 +33,7 @@ def message(site):
 # --- good versions ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("hosts", "processors"), [(3, 4), (10, 4)])
+@pytest.mark.parametrize(("hosts", "processors"), [(3, 4), pytest.param(10, 4, marks=pytest.mark.slow)])
 def test_workers_whose_jobs_succeed_are_replaced_quickly_down_to_the_floor(monkeypatch, hosts, processors):
     site = JudgedSite(monkeypatch, hosts, processors)
     assert site.roll_out(NEW) < 90

@@ -41,7 +41,10 @@ def test_no_job_costs_no_machine(site):
     assert site(NO_JOBS).until(300).machines("app") == []
 
 
-@pytest.mark.parametrize(("hosts", "processors", "count"), [(1, 4, 1), (3, 16, 3), (3, 16, 40), (12, 2, 20)])
+@pytest.mark.parametrize(
+    ("hosts", "processors", "count"),
+    [(1, 4, 1), (3, 16, 3), (3, 16, 40), pytest.param(12, 2, 20, marks=pytest.mark.slow)],
+)
 def test_long_jobs_get_one_worker_each_and_all_finish(site, hosts, processors, count):
     run = site(jobs((20, count), seconds=300), hosts=hosts, processors=processors).until(800)
     assert (len(run.machines("app")), finished(run), run.processors()) == (count, count, {})

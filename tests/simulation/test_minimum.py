@@ -139,6 +139,7 @@ def test_a_second_host_waits_for_the_room_on_the_first_although_it_runs_a_minimu
     assert len(site.until(400).requests()) == 1
 
 
+@pytest.mark.slow
 def test_a_worker_stays_if_larger_ones_can_take_turns_on_another_host():
     large = WORKERS + "min_processors = 2"
     rivals = {"a": (large, backlog(60, seconds=30)), "b": (large, backlog(90, seconds=30))}

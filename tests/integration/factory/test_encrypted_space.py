@@ -44,6 +44,7 @@ def has_library(member):
     return "/cryptography/" in Path(f"/proc/{member.pid}/maps").read_text()
 
 
+@pytest.mark.slow
 def test_asking_observing_recording_and_support_work_with_encryption(directory, fragment):
     with Space.make(directory / "s", 2, fragment=fragment, encrypts=True) as space:
         first, second = space.members
@@ -72,6 +73,7 @@ def test_asking_observing_recording_and_support_work_with_encryption(directory, 
         assert not any(one in kept + recording.read_bytes() for one in (secret, secret.hex().encode()))
 
 
+@pytest.mark.slow
 def test_the_doctor_names_a_host_until_it_encrypts_and_the_steps_by_hand_lead_back(make_space, directory):
     space = make_space(2)
     space.start()
