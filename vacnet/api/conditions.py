@@ -449,3 +449,12 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
 }
 """All conditions by name, as in `docs/reference/metrics.md`. A condition that is not listed here is a
 warning."""
+
+_MEANINGS: Mapping[str, str] = {
+    name: kind.meaning.partition(";")[0] for name, kind in CONDITION_KINDS.items()
+}
+
+
+def general_meaning(name: str) -> str:
+    """Return what is true of every factory that has a condition, which may be one of a later release."""
+    return _MEANINGS.get(name, f"the condition {name}")

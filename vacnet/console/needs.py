@@ -10,7 +10,7 @@ import msgspec
 
 from vacnet import quantities
 from vacnet.api.answers import SpaceState
-from vacnet.api.conditions import HostCondition, Measure, Status, Topic
+from vacnet.api.conditions import HostCondition, Measure, Status, Topic, general_meaning
 from vacnet.api.space import FactoryFlag, FactoryState, TargetState, Trouble
 from vacnet.console import model
 from vacnet.console.host_names import as_ranges, natural_key, short_name
@@ -74,7 +74,15 @@ class Need(msgspec.Struct, frozen=True):
 def host_troubles(state: SpaceState) -> dict[str, str]:
     """Return the worst trouble of each host that has one, without what to do."""
     own = (one for one in reversed([*_shown(state)]) if not _is_of_target(one, state))
-    return {name: one.problems[0].text for one in own for name in one.factories}
+    return {name: _text_for(name, one) for one in own for name in one.factories}
+
+
+def _text_for(host: str, trouble: Trouble) -> str:
+    """Return the details only for the host that gave them: another may lack a different engine."""
+    if trouble.said_by in {"", host}:
+        return trouble.problems[0].text
+    general = Problem(trouble.name, general_meaning(trouble.name))
+    return (general.about(trouble.target) if trouble.target else general).text
 
 
 def host_urgencies(state: SpaceState) -> dict[str, Urgency]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from vacnet.api.conditions import CONDITION_KINDS, Status
+from vacnet.api.conditions import Status, general_meaning
 from vacnet.api.space import Trouble
 from vacnet.gossip.rows import RowCondition
 from vacnet.gossip.table import Table
@@ -13,10 +13,6 @@ from vacnet.problems import Problem
 
 Reported = Mapping[str, Sequence[RowCondition] | None]
 """The conditions of each live factory; None if they are not known."""
-
-_MEANINGS: Mapping[str, str] = {
-    name: kind.meaning.partition(";")[0] for name, kind in CONDITION_KINDS.items()
-}
 
 
 def reported_in_rows(table: Table, now: float) -> dict[str, Sequence[RowCondition] | None]:
@@ -67,6 +63,5 @@ def _rank(found: Mapping[str, RowCondition]) -> tuple[int, float]:
 
 
 def _in_general(name: str, target: str) -> Problem:
-    text = _MEANINGS.get(name, f"the condition {name}")
-    problem = Problem(f"health.{name}", text, "run `vacnet health` on that host for details")
+    problem = Problem(f"health.{name}", general_meaning(name), "run `vacnet health` on that host for details")
     return problem.about(target) if target else problem
