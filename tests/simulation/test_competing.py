@@ -59,6 +59,7 @@ def test_a_target_that_lacks_processors_and_memory_gets_no_more_than_its_share_o
     assert site.workers("small") == 6
 
 
+@pytest.mark.slow
 def test_processors_are_halved_if_they_run_out_first():
     large, small = (WORKERS, backlog()), (WORKERS + memory(0.5), backlog(200))
     site = CompetingSite(2, 4, large=large, small=small).until(400)
@@ -78,6 +79,7 @@ def test_disk_is_divided_by_shares():
     assert (site.until(400).workers("large"), site.workers("small")) == (2, 4)
 
 
+@pytest.mark.slow
 def test_machines_for_one_job_each_share_the_memory_too():
     large, small = (ONE_JOB_EACH + memory(8), backlog(seconds=60)), (ONE_JOB_EACH, backlog(seconds=60))
     site = CompetingSite(2, 16, large=large, small=small).until(300)
@@ -117,6 +119,7 @@ def test_eight_quiet_queues_on_four_processors_wait_only_seconds():
     assert max(max(site.waits(f"q{number}")) for number in range(8)) < 30
 
 
+@pytest.mark.slow
 def test_only_the_first_host_in_the_order_gives_up_workers_if_it_has_as_many_as_are_idle():
     video = (with_share(WORKERS, 100), jobs((0, 12), seconds=3000))
     site = CompetingSite(6, 2, video=video, mail=(WORKERS, backlog(100))).until(90)
@@ -157,6 +160,7 @@ def test_an_idle_worker_gives_way_although_another_host_awaits_the_end_of_a_long
     assert site.until(95).jobs_started("mail") == 1
 
 
+@pytest.mark.slow
 def test_a_trickle_that_had_to_wait_keeps_its_idle_worker_beside_a_backlog():
     large, small = (WORKERS + memory(8), backlog(seconds=60)), (WORKERS, trickle(240, 10))
     site = CompetingSite(2, 8, large=large, small=small).until(1500)
@@ -164,12 +168,14 @@ def test_a_trickle_that_had_to_wait_keeps_its_idle_worker_beside_a_backlog():
     assert site.workers("large") == 3
 
 
+@pytest.mark.slow
 def test_two_trickles_do_not_push_each_other_out_beside_a_backlog():
     trickles = {name: (WORKERS, trickle(120, 1)) for name in ("mail", "hooks")}
     site = CompetingSite(1, 8, video=(WORKERS, backlog(seconds=30)), **trickles).until(600)
     assert len(site.until(1200).machines("mail", since=600)) <= 1
 
 
+@pytest.mark.slow
 def test_a_busy_queue_that_hides_its_running_jobs_keeps_its_share_of_workers():
     steady = trickle(7200, 2) + "\n" + UNCOUNTED
     site = CompetingSite(2, 8, steady=(WORKERS, steady), video=(WORKERS, backlog(200, seconds=1200)))
@@ -179,6 +185,7 @@ def test_a_busy_queue_that_hides_its_running_jobs_keeps_its_share_of_workers():
 # --- turns --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_two_backlogs_take_turns_on_one_gpu_by_their_shares():
     targets = {"speech": (GPU, backlog()), "images": (with_share(GPU, 3), backlog())}
     site = CompetingSite(1, 8, gpus=1, **targets).until(2 * 1210)
@@ -186,10 +193,8 @@ def test_two_backlogs_take_turns_on_one_gpu_by_their_shares():
     assert site.longest_gap("speech") < 960
 
 
-@pytest.mark.parametrize(
-    ("hosts", "queues"),
-    [(1, 4), pytest.param(3, 7, marks=pytest.mark.slow), pytest.param(4, 5, marks=pytest.mark.slow)],
-)
+@pytest.mark.slow
+@pytest.mark.parametrize(("hosts", "queues"), [(1, 4), (3, 7), (4, 5)])
 def test_each_of_many_backlogs_is_served_within_a_quarter_of_an_hour(hosts, queues):
     names = [f"q{number}" for number in range(queues)]
     site = CompetingSite(hosts, 1, **dict.fromkeys(names, (SELDOM_POLLED, backlog(seconds=20)))).until(3000)
@@ -205,6 +210,7 @@ def test_turns_get_longer_so_that_slow_starts_cost_a_tenth_of_the_time():
     assert site.jobs_started("one") + site.jobs_started("other") > 0.87 * 900
 
 
+@pytest.mark.slow
 def test_a_slow_start_that_nobody_has_announced_is_waited_for():
     targets = {
         "quick": (with_share(GPU, 3), backlog(seconds=30)),
@@ -213,12 +219,14 @@ def test_a_slow_start_that_nobody_has_announced_is_waited_for():
     assert CompetingSite(1, 8, gpus=1, **targets).until(1500).jobs_started("slow") > 0
 
 
+@pytest.mark.slow
 def test_a_job_that_nobody_takes_costs_a_backlog_little_of_the_gpu():
     stuck = (GPU, jobs((0, 1), seconds=1, more="stuck_jobs = 1"))
     site = CompetingSite(1, 8, gpus=1, stuck=stuck, good=(GPU, backlog(30, seconds=30))).until(3600)
     assert site.jobs_started("good") > 95
 
 
+@pytest.mark.slow
 def test_no_worker_is_sent_away_for_a_job_that_nobody_takes():
     stuck = (ONE_JOB_EACH + "gpus = 1", jobs((0, 1), seconds=1, more="stuck_jobs = 1"))
     site = CompetingSite(1, 8, gpus=1, stuck=stuck, good=(GPU, backlog(30, seconds=30))).until(2000)
@@ -226,6 +234,7 @@ def test_no_worker_is_sent_away_for_a_job_that_nobody_takes():
     assert site.requests() == []
 
 
+@pytest.mark.slow
 def test_the_longest_wait_ends_first_although_jobs_take_minutes():
     names = ["one", "two", "three"]
     site = CompetingSite(1, 8, gpus=1, **dict.fromkeys(names, (GPU, backlog(seconds=240)))).until(7000)
@@ -235,6 +244,7 @@ def test_the_longest_wait_ends_first_although_jobs_take_minutes():
     assert order[3:] == order[:-3]
 
 
+@pytest.mark.slow
 def test_the_longest_wait_ends_first_whatever_the_order_of_the_targets():
     arrivals = {"a": 60, "b": 40, "c": 20, "d": 0}
     site = CompetingSite(1, 8, gpus=1, **{name: (GPU, backlog(at)) for name, at in arrivals.items()})
@@ -242,6 +252,7 @@ def test_the_longest_wait_ends_first_whatever_the_order_of_the_targets():
     assert sorted(arrivals, key=lambda name: site.machines(name)[0].began) == ["d", "c", "b", "a"]
 
 
+@pytest.mark.slow
 def test_a_worker_for_a_whole_host_takes_turns_with_small_ones():
     whole = (WORKERS + "min_processors = 4", backlog(100))
     site = CompetingSite(1, 4, small=(WORKERS, backlog()), whole=whole).until(3700)
@@ -249,6 +260,7 @@ def test_a_worker_for_a_whole_host_takes_turns_with_small_ones():
     assert site.jobs_started("small") > 3 * site.jobs_started("whole")
 
 
+@pytest.mark.slow
 def test_no_room_is_kept_for_a_large_worker_while_it_rests():
     small, whole = (ONE_JOB_EACH, backlog(seconds=30)), (WORKERS + "min_processors = 4", backlog(100))
     site = CompetingSite(1, 4, small=small, whole=whole).until(2100)
@@ -256,18 +268,21 @@ def test_no_room_is_kept_for_a_large_worker_while_it_rests():
     assert second.began - first.ended > 800
 
 
+@pytest.mark.slow
 def test_a_large_worker_gets_its_turn_although_those_in_its_way_are_within_their_shares():
     small = (WORKERS + "max_machines_per_factory = 1", backlog())
     site = CompetingSite(2, 4, small=small, whole=(WORKERS + "min_processors = 4", backlog(100)))
     assert site.until(1300).jobs_started("whole") > 0
 
 
+@pytest.mark.slow
 def test_machines_for_one_job_each_keep_the_gpu_for_their_turn():
     site = CompetingSite(1, 8, gpus=1, stays=(GPU, backlog()), ends=(ONE_JOB_EACH + "gpus = 1", backlog(50)))
     assert site.until(1900).jobs_started("ends") > 50
     assert site.until(2200).longest_gap("stays") < 1000
 
 
+@pytest.mark.slow
 def test_a_large_target_does_not_keep_the_room_that_it_has_just_given_up():
     pilots = (PILOTS + "claim_wait_seconds = 3", "empty_hours = [[0, 9]]")
     large = (with_share(WORKERS, 6) + "min_processors = 2", backlog(seconds=20))
@@ -284,6 +299,7 @@ def test_a_superslot_is_emptied_for_a_target_that_cannot_join_it():
     assert site.until(240).jobs_started("second") > 0
 
 
+@pytest.mark.slow
 def test_a_claim_gets_the_superslot_that_was_emptied_for_it():
     capped = (ONE_JOB_EACH + "max_machines_running = 1", backlog(100, seconds=3000))
     site = CompetingSite(2, "32\nprocessors_per_superslot = 8", first=(JOINS, STAYS), capped=capped)
@@ -315,6 +331,7 @@ def test_a_long_running_worker_needs_no_superslot_to_be_emptied():
     assert len(site.requests()) == 1
 
 
+@pytest.mark.slow
 def test_long_running_workers_do_not_flap_beside_the_superslots_of_machines_for_one_job():
     targets = {"workers": (WORKERS, backlog(seconds=30)), "ci": (with_share(ONE_JOB_EACH, 4), backlog(60))}
     site = CompetingSite(1, "15\nprocessors_per_superslot = 4", **targets).until(900)
@@ -353,6 +370,7 @@ def test_a_target_with_a_small_share_does_not_send_a_worker_away_for_each_job():
     assert len(site.requests()) == 1
 
 
+@pytest.mark.slow
 def test_no_room_is_kept_for_a_large_worker_that_would_have_to_leave_again():
     large = (with_share(WORKERS, 2) + "min_processors = 4", backlog(30, seconds=30))
     site = CompetingSite(1, 14, large=large, ci=(ONE_JOB_EACH, backlog(seconds=5, boot=1))).until(400)
@@ -360,6 +378,7 @@ def test_no_room_is_kept_for_a_large_worker_that_would_have_to_leave_again():
     assert site.requests() == []
 
 
+@pytest.mark.slow
 def test_workers_that_gave_way_to_machines_for_one_job_do_not_come_back_at_once():
     targets = {
         "workers": (WORKERS + memory(1), backlog(seconds=8)),
@@ -368,6 +387,7 @@ def test_workers_that_gave_way_to_machines_for_one_job_do_not_come_back_at_once(
     assert CompetingSite(1, 10, **targets).until(600).requests(since=200) == []
 
 
+@pytest.mark.slow
 def test_workers_that_gave_way_keep_no_room_during_the_turn_of_machines_for_one_job():
     large = "min_processors = 2\n"
     targets = {
@@ -380,6 +400,7 @@ def test_workers_that_gave_way_keep_no_room_during_the_turn_of_machines_for_one_
     assert site.jobs_started("small") > 30
 
 
+@pytest.mark.slow
 def test_workers_that_gave_way_get_the_room_that_a_third_target_no_longer_needs():
     targets = {
         "workers": (WORKERS, backlog(seconds=8)),
@@ -414,6 +435,7 @@ def test_workers_that_gave_way_come_back_if_the_host_cannot_hold_another_machine
     assert CompetingSite(1, 32, **targets).until(450).workers("workers") == 7
 
 
+@pytest.mark.slow
 def test_workers_that_gave_way_to_two_targets_stay_back_although_they_cannot_reach_their_share():
     one_a_host = with_share(ONE_JOB_EACH, 4) + "max_machines_per_factory = 1\n"
     targets = {
@@ -448,6 +470,7 @@ def test_a_worker_that_gave_way_is_back_as_soon_as_the_jobs_of_the_other_target_
     assert site.workers("workers") == 2
 
 
+@pytest.mark.slow
 def test_workers_with_a_small_share_are_drawn_beside_jobs_of_a_second():
     ci = (with_share(ONE_JOB_EACH, 20), backlog(seconds=1, boot=1))
     site = CompetingSite(1, 8, ci=ci, mail=(WORKERS, backlog(40, seconds=30)))

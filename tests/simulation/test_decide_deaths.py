@@ -37,6 +37,7 @@ def _past_its_deadline(node):
     stop_machines(node, "its deadline has passed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mishap", "within"), [(_drained, 30.0), (_past_its_deadline, 30.0), (die, DEAD_SECONDS)]
 )

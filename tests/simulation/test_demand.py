@@ -30,6 +30,7 @@ def taken(run):
     return run.space.workloads["t"].queue.taken_at
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("boot", [1, 20, 120])
 @pytest.mark.parametrize(
     "arrivals", ["jobs_per_hour = 60", "jobs_per_hour = 720", "jobs = [[0.01, 60], [0.2, 60]]"]
@@ -49,6 +50,7 @@ def test_a_job_that_comes_just_as_another_is_taken_does_not_wait_for_that_one_to
     assert (len(taken(run)), len(run.machines("t"))) == (4, 4)
 
 
+@pytest.mark.slow
 def test_workers_that_boot_longer_than_fizzle_seconds_are_started_once():
     run = Run(4, 64, {"t": (SHARE + ASKS, jobs((30, 200), seconds=600) + "\nboot_seconds = [30, 90]")})
     assert len(run.until(300).machines("t")) == 200
@@ -108,6 +110,7 @@ def test_jobs_stay_set_aside_when_all_factories_restart(hosts):
     assert (len(taken(run.until(215))), run.useless("t", since=100)) == (3, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_machines_that_lose_races_in_a_busy_queue_open_no_window(seed):
     payload = "jobs_per_hour = 7200\nwork_seconds = 5\nstays = true\ndrained_code = 290\nboot_seconds = 1"
@@ -162,6 +165,7 @@ def test_jobs_stay_set_aside_when_the_factory_that_found_them_is_gone():
     assert (len(taken(run.until(215))), run.useless("t", since=100)) == (3, 0)
 
 
+@pytest.mark.slow
 def test_after_a_bad_minute_a_steady_flow_has_no_job_set_aside():
     run = Run(3, 64, {"t": (SHARE + ASKS, "jobs_per_hour = 3600\nwork_seconds = 60\nboot_seconds = 15")})
     workload = run.until(100).space.workloads["t"]
@@ -263,6 +267,7 @@ def test_with_a_hook_a_machine_starts_without_the_wait_for_rival_claims():
         assert [span.began < 100.25 for span in run.until(110).machines("t")] == [True]
 
 
+@pytest.mark.slow
 def test_workers_that_empty_a_seldom_asked_queue_without_a_proof_do_not_set_its_jobs_aside():
     trickle = [[at_hour(at), 1] for at in range(20, 3000, 100)]
     payload = f"jobs = {trickle}\nwork_seconds = 10\nstays = true\ndrained_code = 390"
@@ -271,6 +276,7 @@ def test_workers_that_empty_a_seldom_asked_queue_without_a_proof_do_not_set_its_
     assert len(taken(run)) == len(trickle)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [2, 3])
 def test_machines_started_during_a_split_are_not_taken_to_be_booting_when_it_heals(seed):
     far = f"processors = 16\ncut_off_hours = [[{at_hour(300)}, {at_hour(900)}]]"

@@ -27,6 +27,7 @@ def test_where_all_is_lost_nobody_knows_and_that_is_counted():
     assert found.each == [figures.PATIENCE_SECONDS] * 2
 
 
+@pytest.mark.slow
 def test_a_cut_of_twenty_is_healed_within_ten_seconds():
     assert figures.healing_seconds(20, cut_seconds=60.0) <= 10.0
 

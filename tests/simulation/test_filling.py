@@ -21,6 +21,7 @@ def processors(small_options="", small_payload=LONG, size=EIGHT, seconds=300):
     return found["small"], found["large"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("payload", "size"),
     [(LONG, EIGHT), (SLOW, EIGHT), (LONG, "max_processors = 8")],

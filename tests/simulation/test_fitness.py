@@ -60,6 +60,7 @@ def test_a_black_hole_ruins_two_jobs_for_each_processor_and_then_tries_one_at_a_
     assert all(later.began >= span.ended + 10 for span, later in pairwise(spans))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [ASKS, QUICK], ids=["counted", "not counted"])
 def test_a_black_hole_suspects_itself_also_after_a_restart_and_is_back_soon_after_a_repair(options):
     run = Run(2, 4, {"t": (f"target_share = 1\n{options}", jobs((0, 1000), seconds=120) + BOOT)})
@@ -75,7 +76,8 @@ def test_a_black_hole_suspects_itself_also_after_a_restart_and_is_back_soon_afte
     assert not is_suspect(hole)
 
 
-@pytest.mark.parametrize("hosts", [1, 2, pytest.param(5, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("hosts", [1, 2, 5])
 @pytest.mark.parametrize(
     "is_bad",
     [lambda job: job < 100, lambda job: 40 <= job < 140, lambda job: Random(job).random() < 0.3],
@@ -100,12 +102,14 @@ def test_two_black_holes_beside_busy_hosts_do_not_excuse_each_other():
     assert len(ruined(run)) <= 2 * (2 * 4 + 100 / 10)
 
 
+@pytest.mark.slow
 def test_a_host_where_jobs_fail_late_tries_one_at_a_time_after_two_rounds():
     run = Run(2, 4, {"t": (COUNTED + "work_seconds = 60", jobs((0, 1000), seconds=1500) + BOOT)})
     let_jobs_fail(run, lambda host, _: host == run.nodes[0].name, 500, after=1200).until(2 * HOUR)
     assert 4 < len(ruined(run)) <= 2 * 4 + 4  # and one in each of the other four rounds
 
 
+@pytest.mark.slow
 def test_a_run_of_bad_jobs_makes_no_suspect_of_the_only_host_with_room():
     run = Run(2, 8, {"t": (COUNTED, jobs((30, 12), (40, 44), seconds=8 * HOUR) + BOOT)})
     let_jobs_fail(run, lambda _, job: 12 <= job < 52, 600).until(1200)

@@ -40,6 +40,7 @@ def shorten_the_built_in_age(site, seconds):
 # --- room ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("processors", [4, 5], ids=["beside-another-target", "on-any-host"])
 def test_no_worker_leaves_for_a_size_that_does_not_fit(monkeypatch, processors):
     site = Site(monkeypatch, 3, 4, STAYS, BUSY, mail=(STAYS + "max_machines_per_factory = 1", BUSY))
@@ -49,6 +50,7 @@ def test_no_worker_leaves_for_a_size_that_does_not_fit(monkeypatch, processors):
     assert site.lacks_room
 
 
+@pytest.mark.slow
 def test_larger_workers_replace_small_ones_down_to_the_floor_and_go_on_when_the_need_falls(monkeypatch):
     site = Site(monkeypatch, 3, 4, STAYS, BUSY)
     site.deploy(NEW, **DOUBLE)
@@ -60,6 +62,7 @@ def test_larger_workers_replace_small_ones_down_to_the_floor_and_go_on_when_the_
     assert not site.lacks_room
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("together", [False, True], ids=["in-turn", "together"])
 def test_restarted_factories_keep_the_floor_of_their_rollout(monkeypatch, together):
     site = Site(monkeypatch, 3, 4, STAYS, BUSY)
@@ -70,12 +73,14 @@ def test_restarted_factories_keep_the_floor_of_their_rollout(monkeypatch, togeth
     assert site.watch(200) == at_the_floor
 
 
+@pytest.mark.slow
 def test_larger_workers_with_as_many_slots_in_all_replace_every_small_one(monkeypatch):
     site = Site(monkeypatch, 4, 4, STAYS + "jobs_per_processor = 1", BUSY)
     site.deploy(NEW, **DOUBLE)
     assert site.watch(700) == [NEW] * 8
 
 
+@pytest.mark.slow
 def test_a_restart_while_workers_vacate_their_room_stalls_no_rollout(monkeypatch):
     site = Site(monkeypatch, 4, 4, STAYS + "jobs_per_processor = 1", BUSY)
     site.deploy(NEW, **DOUBLE)
@@ -93,6 +98,7 @@ def test_a_rival_leaves_vacated_room_to_the_replacement(monkeypatch):
     assert site.run.machines("rival", since=200) == []
 
 
+@pytest.mark.slow
 def test_vacated_room_is_used_while_another_target_waits_for_a_long_job_to_end(monkeypatch):
     others = {
         "video": (with_share(WORKERS, 3), backlog(20, seconds=1200)),
@@ -105,6 +111,7 @@ def test_vacated_room_is_used_while_another_target_waits_for_a_long_job_to_end(m
     assert site.run.processors()["mail"] == 0
 
 
+@pytest.mark.slow
 def test_vacated_room_does_not_go_to_a_reservation(monkeypatch):
     others = {
         "small": (ONE_JOB_EACH, jobs((0, 12), (100, 1000), seconds=1500)),
@@ -142,6 +149,7 @@ def test_a_target_that_waits_for_room_does_not_count_on_vacated_room(monkeypatch
     assert site.run.processors()["mail"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", ["rival", "drain", "dead host"])
 def test_a_rollout_goes_on_after_half_of_its_workers_are_lost_to_something_else(monkeypatch, loss):
     rival = "jobs = [[0.12, 100000]]\nwork_seconds = 5" if loss == "rival" else NO_JOBS
@@ -217,6 +225,7 @@ def test_more_slots_for_new_workers_do_not_make_busy_ones_look_idle(monkeypatch)
     assert site.watch(200) == [OLD] * 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("revision", [BROKEN, MISSING])
 def test_idle_old_workers_stay_until_a_new_version_works(monkeypatch, revision):
     site = Site(monkeypatch, 2, 4, STAYS + "max_machines_running = 4", BUSY)
@@ -228,6 +237,7 @@ def test_idle_old_workers_stay_until_a_new_version_works(monkeypatch, revision):
     assert site.watch(300) == []
 
 
+@pytest.mark.slow
 def test_old_workers_outlive_their_built_in_age_in_a_stopped_rollout_and_retire_one_by_one_after_it(
     monkeypatch,
 ):
@@ -285,6 +295,7 @@ def test_a_cap_that_comes_with_a_broken_version_keeps_the_floor(monkeypatch):
 # --- workers that exit, or were started as something else ---------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hosts", [1, 3])
 @pytest.mark.parametrize("seconds", [15, 45])
 def test_workers_that_exit_with_an_error_after_some_jobs_are_replaced_at_once(monkeypatch, hosts, seconds):
@@ -306,6 +317,7 @@ def test_a_version_whose_workers_exit_after_some_jobs_as_before_is_not_stopped(m
         assert not site.is_stopped
 
 
+@pytest.mark.slow
 def test_a_host_whose_workers_crash_while_those_of_others_run_jobs_is_paused(monkeypatch):
     site = Site(monkeypatch, 3, 4, STAYS, "jobs = [[0.06, 100000]]\nwork_seconds = 5")
     site.bad_host, site.crash_seconds = site.nodes[0], 15

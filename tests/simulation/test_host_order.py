@@ -28,6 +28,7 @@ def test_counted_jobs_fill_one_host_after_the_other(batches, seed):
     assert per_host(run.until(200)) == [16, 4, 0, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("cap", [12, 100])
 def test_machines_without_a_count_leave_whole_hosts_free(cap, seed):
@@ -63,6 +64,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("proof", [QUICK, ""], ids=["job_started", "built-in"])
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_bad_host_at_the_front_does_not_get_every_job(monkeypatch, fault, proof):
@@ -95,6 +97,7 @@ def test_room_that_is_kept_for_counted_jobs_is_lent_to_machines_that_end_in_time
     assert whole.began - long.ended < 1
 
 
+@pytest.mark.slow
 def test_while_a_gpu_is_in_use_no_memory_is_kept_for_its_next_machine():
     targets = {
         "light": (f"{SHARE}{QUICK}gpus = 1", "work_seconds = 3000"),

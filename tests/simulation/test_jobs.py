@@ -207,7 +207,7 @@ def askers(of, since, until):
     return asked
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 def test_each_side_of_a_split_asks_the_queue_until_it_heals():
     there = "factories.there = { count = 2, processors = 8, cut_off_hours = [[0.05, 0.15]] }"
     split = site(ONE, there, "payloads.q.jobs = [[0, 0]]")
@@ -215,12 +215,12 @@ def test_each_side_of_a_split_asks_the_queue_until_it_heals():
     assert [len(askers(split, *period)) for period in periods] == [1, 2, 1]
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 def test_the_rule_of_vac_3_says_that_it_cannot_split():
     split = site(ONE, "factories.host.cut_off_hours = [[0, 1]]")
     assert [len(found(split, rule).assumed) for rule in ("vac3", "vacnet")] == [1, 0]
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 def test_endless_work_counts_as_jobs_that_wait():
     assert 16 > idle() > idle(rule="central") == 0

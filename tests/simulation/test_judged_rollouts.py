@@ -33,7 +33,8 @@ def message(site):
 # --- good versions ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("hosts", "processors"), [(3, 4), pytest.param(10, 4, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize(("hosts", "processors"), [(3, 4), (10, 4)])
 def test_workers_whose_jobs_succeed_are_replaced_quickly_down_to_the_floor(monkeypatch, hosts, processors):
     site = JudgedSite(monkeypatch, hosts, processors)
     assert site.roll_out(NEW) < 90
@@ -41,12 +42,14 @@ def test_workers_whose_jobs_succeed_are_replaced_quickly_down_to_the_floor(monke
     assert site.serving() == [NEW] * hosts * processors
 
 
+@pytest.mark.slow
 def test_workers_whose_results_are_unknown_pass_by_time(monkeypatch):
     site = JudgedSite(monkeypatch, shows_results=False)
     assert 200 < site.roll_out(NEW) < 400
     assert (site.is_stopped, site.fewest) == (False, 10)
 
 
+@pytest.mark.slow
 def test_a_fizzle_seconds_that_the_admin_has_set_is_a_minimum(monkeypatch):
     site = JudgedSite(monkeypatch, options="fizzle_seconds = 30\n")
     site.deploy(NEW)
@@ -54,6 +57,7 @@ def test_a_fizzle_seconds_that_the_admin_has_set_is_a_minimum(monkeypatch):
     assert site.watch(20).count(OLD) == 8
 
 
+@pytest.mark.slow
 def test_a_rollout_waits_for_long_first_jobs_and_says_so(monkeypatch):
     site = JudgedSite(monkeypatch, payload=LONG_JOBS)
     site.deploy(NEW)
@@ -77,6 +81,7 @@ def test_a_worker_whose_flags_explain_its_silence_passes(monkeypatch):
     assert not site.is_stopped
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("begins", range(0, 40, 8))
 def test_an_outage_that_fails_the_jobs_and_checks_of_all_workers_stops_nothing(monkeypatch, begins):
     site = JudgedSite(monkeypatch, failure_seconds=0.5, check="image")
@@ -92,6 +97,7 @@ def test_a_health_command_that_fails_in_the_old_workers_too_stops_nothing(monkey
     assert not any(site.watch(1) is not None and site.is_stopped for _ in range(150))
 
 
+@pytest.mark.slow
 def test_an_outage_just_after_a_rollout_is_not_blamed_on_the_version(monkeypatch):
     site = JudgedSite(monkeypatch, check="image")
     site.roll_out(NEW)
@@ -99,6 +105,7 @@ def test_an_outage_just_after_a_rollout_is_not_blamed_on_the_version(monkeypatch
     assert not any(site.watch(1) and site.is_stopped for _ in range(200))
 
 
+@pytest.mark.slow
 def test_long_jobs_that_began_before_an_outage_do_not_speak_against_the_new_version():
     assert good_rollouts.roll_out(236) == (["outage", "long jobs"], "done")
 
@@ -109,6 +116,7 @@ def test_jobs_that_nobody_can_take_are_not_blamed_on_the_version(monkeypatch):
     assert not site.is_stopped
 
 
+@pytest.mark.slow
 def test_a_host_whose_jobs_fail_anyway_does_not_stop_a_good_version(monkeypatch):
     for number in range(3):
         with monkeypatch.context() as patch:
@@ -124,6 +132,7 @@ def test_a_host_whose_jobs_fail_anyway_does_not_stop_a_good_version(monkeypatch)
 BAD = {HANGS: Concern.NO_REPORT, DEAF: Concern.NO_JOBS, FAILS: Concern.FAILED_JOBS, UNHEALTHY: Concern.HEALTH}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", BAD)
 def test_a_bad_version_that_keeps_running_is_stopped_and_costs_one_worker(monkeypatch, version):
     site = JudgedSite(monkeypatch, check="image" if version == UNHEALTHY else None)
@@ -145,6 +154,7 @@ def test_a_bad_version_fails_although_it_has_replaced_the_only_worker(monkeypatc
     assert site.fault is BAD[version]
 
 
+@pytest.mark.slow
 def test_a_version_that_fails_jobs_gets_no_more_of_them(monkeypatch):
     site = JudgedSite(monkeypatch, 3, 8, payload=STEADY)
     site.roll_out(FAILS)
@@ -169,6 +179,7 @@ def test_a_deaf_worker_is_found_although_no_job_waits(monkeypatch):
     assert (site.fault, site.old_workers) == (Concern.NO_JOBS, 8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "after"), [(0.2, 1.0), (0.0, 0.5), (0.2, 0.7)])
 def test_a_version_that_fails_clearly_more_jobs_is_stopped(monkeypatch, before, after):
     site = JudgedSite(
@@ -179,12 +190,14 @@ def test_a_version_that_fails_clearly_more_jobs_is_stopped(monkeypatch, before, 
     assert site.old_workers >= 8
 
 
+@pytest.mark.slow
 def test_a_version_that_empties_the_queue_by_failing_at_once_is_stopped(monkeypatch):
     site = JudgedSite(monkeypatch, payload="jobs = [[0, 700]]\nwork_seconds = 5", failure_seconds=0.01)
     site.roll_out(FAILS)
     assert site.fault is Concern.FAILED_JOBS
 
 
+@pytest.mark.slow
 def test_a_version_that_hangs_in_its_first_job_replaces_no_further_worker(monkeypatch):
     site = JudgedSite(monkeypatch)
     assert site.roll_out(HANGS_IN_JOB, 400) == math.inf
@@ -214,6 +227,7 @@ def test_a_rollout_goes_on_when_a_slow_worker_reports_after_all(monkeypatch):
     assert not site.is_stopped
 
 
+@pytest.mark.slow
 def test_crashes_soon_after_a_quick_rollout_show_as_a_failed_rollout_while_they_go_on(monkeypatch):
     site = JudgedSite(monkeypatch)
     site.crash_seconds = 100
@@ -222,6 +236,7 @@ def test_crashes_soon_after_a_quick_rollout_show_as_a_failed_rollout_while_they_
     assert all(site.watch(20) is not None and site.is_stopped for _ in range(30))
 
 
+@pytest.mark.slow
 def test_one_crash_soon_after_a_quick_rollout_is_no_failed_rollout(monkeypatch):
     site = JudgedSite(monkeypatch)
     site.roll_out(NEW)

@@ -97,6 +97,7 @@ def test_a_move_to_a_broker_without_reports_is_no_fault(monkeypatch):
     assert (site.is_stopped, site.serving()) == (False, [NEW] * 2)
 
 
+@pytest.mark.slow
 def test_failures_of_long_ago_do_not_excuse_a_new_version(monkeypatch):
     site = JudgedSite(monkeypatch, 2, 2, "max_machines_running = 3\n")
     broken = site.nodes[0]
@@ -111,6 +112,7 @@ def test_failures_of_long_ago_do_not_excuse_a_new_version(monkeypatch):
     assert (site.fault, site.old_workers) == (Concern.FAILED_JOBS, 2)
 
 
+@pytest.mark.slow
 def test_what_a_host_without_workers_remembers_does_not_count_against_the_present_ones(monkeypatch):
     site = JudgedSite(monkeypatch, 2, 2)
     site.nodes[0].tell(HostChanged(HostFacts(draining="repair")))

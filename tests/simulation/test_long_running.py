@@ -58,6 +58,7 @@ def test_a_thousand_tiny_jobs_start_few_workers(site):
     assert (finished(run.until(45)), len(run.machines("app")) <= 16) == (1000, True)
 
 
+@pytest.mark.slow
 def test_a_job_a_second_hardly_waits(site):
     assert mean(site(A_JOB_A_SECOND).until(HOUR / 2).waits("app")) < 0.5
 
@@ -95,6 +96,7 @@ def test_spare_machines_stay_without_work_and_give_way_to_other_jobs(site):
     assert run.until(800).processors() == {"app": 2}
 
 
+@pytest.mark.slow
 def test_a_rival_gets_its_share_without_any_option(site):
     run = site(jobs((20, 900), seconds=10), processors=4, rival=(STAYS, jobs((100, 900), seconds=10)))
     assert run.until(95).processors() == {"app": 12}
@@ -162,6 +164,7 @@ def test_without_answers_no_worker_leaves_and_at_most_one_starts(site, count, mo
     assert run.until(900).processors() == {}
 
 
+@pytest.mark.slow
 def test_workers_that_crash_at_their_start_back_off_and_recover(site):
     run = site(jobs((20, 500), seconds=100) + "error_part = 1\nerror_code = 500").until(900)
     assert len(run.machines("app", since=300)) <= 20
@@ -191,6 +194,7 @@ def test_workers_that_exit_at_once_without_an_error_back_off_and_are_reported(si
     assert warnings(run, 920) == ["queue.workers-exit"]
 
 
+@pytest.mark.slow
 def test_a_job_that_no_worker_takes_neither_fills_the_site_nor_blocks_others(site):
     run = site(jobs((1200, 5), seconds=100) + "stuck_jobs = 1").until(1190)
     assert len(run.machines("app")) <= 6

@@ -37,6 +37,7 @@ def test_exactly_the_minimum_starts_and_is_spread_over_the_hosts(options, count,
     assert len(site.machines("app")) == count
 
 
+@pytest.mark.slow
 def test_the_minimum_never_gives_way_and_other_targets_share_the_rest():
     rivals = {name: (WORKERS, backlog(at)) for name, at in {"video": 60, "images": 200}.items()}
     site = CompetingSite(2, 4, mail=minimum(6), **rivals).until(30)
@@ -45,6 +46,7 @@ def test_the_minimum_never_gives_way_and_other_targets_share_the_rest():
     assert site.requests(since=300) == []
 
 
+@pytest.mark.slow
 def test_workers_above_the_minimum_give_way_and_those_that_stay_are_on_different_hosts():
     mail = (WORKERS + "min_machines_running = 2", jobs((0, 200), seconds=2))
     site = CompetingSite(3, 4, mail=mail, video=(WORKERS, backlog(100))).until(10)
@@ -90,6 +92,7 @@ def test_a_worker_moves_to_a_host_that_returns_and_the_minimum_is_met_meanwhile(
     assert site.by_host("app") == [1, 1]
 
 
+@pytest.mark.slow
 def test_a_host_whose_workers_fail_takes_over_only_once(monkeypatch):
     site = Site(monkeypatch, 2, 4, *minimum(2, NO_QUEUE))
     site.bad_host, site.crash_seconds = site.nodes[0], 60
@@ -97,6 +100,7 @@ def test_a_host_whose_workers_fail_takes_over_only_once(monkeypatch):
     assert site.run.until(3000).machines("app", since=900) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rival", [NO_JOBS, backlog(seconds=20)], ids=["free", "full"])
 def test_a_worker_moves_out_of_the_way_of_a_target_that_fits_only_on_its_host(rival):
     model = (WORKERS + "gpus = 1\nmin_processors = 2", backlog(300))
@@ -111,6 +115,7 @@ def test_a_worker_moves_out_of_the_way_of_a_target_that_fits_only_on_its_host(ri
     assert site.until(1400).jobs_started("model") > 0
 
 
+@pytest.mark.slow
 def test_a_worker_moves_out_of_the_way_although_its_own_host_has_a_free_processor():
     large = WORKERS + "min_processors = 2\n"
     targets = {
@@ -122,6 +127,7 @@ def test_a_worker_moves_out_of_the_way_although_its_own_host_has_a_free_processo
     assert site.until(1500).jobs_started("model") > 0
 
 
+@pytest.mark.slow
 def test_a_worker_moves_out_of_the_way_if_another_minimum_is_on_the_other_large_host():
     large = (WORKERS + "min_processors = 4", backlog(200))
     site = CompetingSite(2, 4, more_hosts="processors = 2", mail=minimum(1), beat=minimum(1), large=large)
@@ -175,6 +181,7 @@ def test_the_minimum_runs_while_its_queue_does_not_answer():
     assert site.until(12).watch("app", 100) == {3}
 
 
+@pytest.mark.slow
 def test_the_minimum_is_not_replaced_for_the_built_in_age():
     site = CompetingSite(1, 4, app=minimum(1, NO_QUEUE)).until(86_000)
     assert len(site.machines("app")) == 1

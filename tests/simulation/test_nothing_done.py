@@ -22,7 +22,7 @@ def _failing(hosts, course, seconds=HOUR / 2):
     return sum(view_of(node.agent, node.now).targets[0].failing for node in world.nodes)
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 @pytest.mark.parametrize("code", [600, 500, 700])
 @pytest.mark.parametrize("hosts", [1, HOSTS])
 def test_every_host_sees_that_machines_fail_wherever_they_are_tried(hosts, code):

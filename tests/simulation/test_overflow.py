@@ -57,6 +57,7 @@ def test_jobs_that_fit_at_home_stay_there(options, hosts, size, jobs):
     assert (run.jobs_started("ci"), rented(run), held_back(run)) == (jobs, [], HeldBack.NO_JOBS)
 
 
+@pytest.mark.slow
 @every_worker
 @pytest.mark.parametrize("more", ["", "count = 3", "extra_boot_seconds = 300"])
 def test_of_forty_jobs_on_thirty_two_processors_eight_go_after_the_delay(options, more):
@@ -69,6 +70,7 @@ def test_of_forty_jobs_on_thirty_two_processors_eight_go_after_the_delay(options
     assert (len(rented(run.until(2900))), now_running(run)) == (8, [])
 
 
+@pytest.mark.slow
 def test_a_queue_that_is_never_empty_but_moves_quickly_sends_nothing():
     payload = (
         "work_seconds = 20\nboot_seconds = 1\n" + f"jobs = {[[at_hour(at), 4] for at in range(30, 900, 25)]}"
@@ -91,12 +93,14 @@ def test_the_tier_with_the_shorter_delay_fills_first(options):
     assert [len(node.workers) for node in run.nodes] == [8, 4, 8]
 
 
+@pytest.mark.slow
 def test_workers_in_reserve_leave_before_those_at_home():
     run = site(WORKERS["stays"], burst(14, seconds=400), hosts=1).until(HOUR)
     asked = [run.log.spans[what.uuid].factory for _, what in run.asked_to_leave]
     assert asked == [run.nodes[1].name] * 6 + [run.nodes[0].name] * 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cap", "jobs"), [(6, burst(10_000, seconds=60)), (0, burst(6, seconds=9000))])
 def test_workers_move_home_when_room_comes_free_there(cap, jobs):
     steady, options = f"{jobs}counts_running = true", WORKERS["stays"] + f"max_machines_running = {cap}\n"
@@ -114,6 +118,7 @@ def test_workers_at_their_cap_stay_if_home_has_free_processors_that_they_cannot_
     assert (len(rented(run)), run.asked_to_leave) == (2, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("worker", ["says when it has a job", "stays"])
 def test_no_spare_machine_waits_in_reserve(worker):
     options = WORKERS[worker] + "spare_machines = 6\n"
@@ -131,11 +136,13 @@ def test_a_factory_in_reserve_replaces_a_worker_that_hangs_on_a_full_host(monkey
     assert run.until(800).jobs_started("ci") == 1
 
 
+@pytest.mark.slow
 def test_a_target_without_a_count_never_runs_in_reserve():
     run = site("target_share = 1", "work_seconds = 3000", hosts=1).until(HOUR)
     assert (len(now_running(run)), rented(run), held_back(run)) == (8, [], HeldBack.NO_COUNT)
 
 
+@pytest.mark.slow
 @every_worker
 def test_a_reserve_that_is_cut_off_starts_nothing_until_a_delay_after_it_is_back(options):
     away = cloud(more=f"count = 2\ncut_off_hours = [[{at_hour(30)}, {at_hour(900)}]]")
@@ -150,12 +157,14 @@ def test_the_reserve_takes_the_jobs_of_a_drained_site():
     assert len(rented(run.until(400))) == 3
 
 
+@pytest.mark.slow
 def test_jobs_that_wait_for_a_cap_are_not_sent_while_there_is_room_at_home():
     options = WORKERS["says nothing"] + "max_machines_running = 4\n"
     run = site(options, burst(60, seconds=60), cloud(delay=5)).until(900)
     assert (len(run.machines("ci")) > 30, rented(run)) == (True, [])
 
 
+@pytest.mark.slow
 def test_room_in_reserve_is_no_part_of_any_share():
     pilots = {
         "pilots": (
@@ -168,6 +177,7 @@ def test_room_in_reserve_is_no_part_of_any_share():
     assert run.processors() == {"ci": 8, "pilots": 8}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("memory", ["", "share_half_life_days = 0.02"])
 def test_a_target_that_overflows_keeps_its_share_of_the_own_hosts(memory):
     pilots = {"pilots": (f"target_share = 1\nfizzle_seconds = 60\n{memory}", "work_seconds = 300")}
@@ -178,6 +188,7 @@ def test_a_target_that_overflows_keeps_its_share_of_the_own_hosts(memory):
     assert len(rented(run, now_running(run))) > 8
 
 
+@pytest.mark.slow
 def test_a_target_that_fits_only_in_reserve_recovers_from_a_back_off():
     options = WORKERS["says when it has a job"] + "min_processors = 16\nbackoff_seconds = 60\n"
     run = site(options, "stuck_jobs = 1\n" + burst(3, at=HOUR), cloud(64), hosts=1).until(HOUR)

@@ -36,6 +36,7 @@ def idle():
     return {"idle": Always(300)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("factories", [1, 3, 10])
 def test_a_target_without_work_is_probed_once_a_window(factories, seed):
@@ -76,6 +77,7 @@ def test_two_targets_that_come_to_all_hosts_in_turn_are_probed_once_each(seed):
     assert tickets.probes() == {("first", 0, ""): 1, ("second", 0, ""): 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_useless_machines_are_bounded_by_the_jobs_found(seed):
     def behaviours():

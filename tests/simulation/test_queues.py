@@ -55,6 +55,7 @@ def test_as_many_machines_start_as_jobs_wait_and_soon(hosts, processors, count, 
     assert max(began) < 15
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hosts", "processors", "count"), [(3, 4, 100), (2, 64, 1000)])
 def test_a_long_queue_keeps_all_processors_busy_and_few_machines_find_it_dry(hosts, processors, count):
     run = Run(hosts, processors, {"t": (SHARE + ASKS, jobs((0, count), seconds=60))}).until(200)
@@ -65,6 +66,7 @@ def test_a_long_queue_keeps_all_processors_busy_and_few_machines_find_it_dry(hos
     assert run.status("t").state is WindowState.EMPTY
 
 
+@pytest.mark.slow
 def test_a_trickle_of_jobs_waits_for_no_back_off():
     batches = [(60 + 47 * number, 1) for number in range(20)]
     run = Run(3, 4, {"t": (SHARE + ASKS + LONG_BACK_OFF, jobs(*batches) + "\nstays = true")}).until(1100)
@@ -73,6 +75,7 @@ def test_a_trickle_of_jobs_waits_for_no_back_off():
     assert run.status("t").window.ends_at() < run.clock.now
 
 
+@pytest.mark.slow
 def test_machines_that_find_nothing_although_jobs_wait_back_off_and_then_probe():
     run = Run(3, 4, {"t": (SHARE + ASKS, "odd_300_part = 1")}).until(60)
     assert run.log.windows["t"]
@@ -190,6 +193,7 @@ def test_a_hook_that_wakes_all_the_time_does_not_hold_up_growth():
     assert run.processors()["t"] == 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [QUICK, ASKS])
 def test_a_hook_does_not_turn_off_the_back_off_of_a_broken_target(options):
     run = in_back_off(options, "error_part = 1\nerror_code = 600")
@@ -214,6 +218,7 @@ def test_hosts_that_emptied_the_queue_start_again_when_it_counts_jobs():
     assert run.until(115).processors()["t"] == 12
 
 
+@pytest.mark.slow
 def test_waking_in_vain_costs_one_probe_and_begins_with_the_shortest_back_off():
     run = in_back_off(payload=jobs((0, 0))).until(2000)
     assert run.status("t").window.length_seconds > 600
@@ -258,6 +263,7 @@ def test_an_edit_of_the_target_ends_its_back_off_on_the_first_and_the_last_host(
 # --- workers that say that they have emptied the queue ------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hosts", "processors", "count"), [(3, 4, 100), (2, 64, 1000)])
 def test_workers_that_say_290_are_followed_by_probes_alone(hosts, processors, count):
     def useless(code):

@@ -45,7 +45,7 @@ def assert_alike(*texts, seeds=(1,)):
     assert busy[0] == pytest.approx(busy[1], abs=0.02 * site_of(*texts).processors)
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [

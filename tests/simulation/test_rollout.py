@@ -20,6 +20,7 @@ SITES = {
 WITH_ROOM = ("spare-workers", "spare-machines")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SITES)
 def test_a_new_version_replaces_all_machines_a_few_at_a_time(monkeypatch, name):
     site = Site(monkeypatch, *SITES[name])
@@ -34,6 +35,7 @@ def test_a_new_version_replaces_all_machines_a_few_at_a_time(monkeypatch, name):
     assert any(row.has_run for row in site.rows())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("revision", [BROKEN, MISSING])
 @pytest.mark.parametrize("name", SITES)
 def test_a_broken_version_costs_at_most_one_machine_and_its_undo_keeps_the_others(
@@ -51,6 +53,7 @@ def test_a_broken_version_costs_at_most_one_machine_and_its_undo_keeps_the_other
     assert len(site.run.machines("app", since=began)) <= 2  # a host may hear of the undo on others late
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("processors", "seconds"), [(4, 35), (4, 110), (1, 70)])
 def test_a_version_that_crashes_after_its_trial_leaves_three_quarters(monkeypatch, processors, seconds):
     site = Site(monkeypatch, 4, processors, STAYS, BUSY)
@@ -60,6 +63,7 @@ def test_a_version_that_crashes_after_its_trial_leaves_three_quarters(monkeypatc
     assert (site.fewest >= 3 * processors, site.is_stopped) == (True, True)
 
 
+@pytest.mark.slow
 def test_one_broken_version_after_another_costs_only_one_worker(monkeypatch):
     site = Site(monkeypatch, 4, 1, STAYS, BUSY)
     for number in range(4):
@@ -68,6 +72,7 @@ def test_one_broken_version_after_another_costs_only_one_worker(monkeypatch):
     assert (site.fewest, site.is_stopped) == (3, True)
 
 
+@pytest.mark.slow
 def test_an_outage_of_the_queue_does_not_excuse_earlier_failures(monkeypatch):
     site, ask = Site(monkeypatch, 4, 1, STAYS, BUSY), Node.ask
     site.deploy(BROKEN)
@@ -80,6 +85,7 @@ def test_an_outage_of_the_queue_does_not_excuse_earlier_failures(monkeypatch):
     assert (site.fewest, site.is_stopped) == (3, True)
 
 
+@pytest.mark.slow
 def test_a_host_where_the_old_version_failed_too_does_not_stop_the_new_one(monkeypatch):
     site = Site(monkeypatch, *SITES["full-hosts"])
     site.bad_host = bad = site.nodes[0]
@@ -90,6 +96,7 @@ def test_a_host_where_the_old_version_failed_too_does_not_stop_the_new_one(monke
     assert (set(site.watch(700)), site.is_stopped) == ({NEW}, False)
 
 
+@pytest.mark.slow
 def test_large_workers_are_replaced_by_small_ones(monkeypatch):
     options = STAYS + "jobs_per_processor = 1\nmin_processors = 8\nspare_machines = 2"
     site = Site(monkeypatch, 3, 16, options, NO_JOBS)
@@ -97,6 +104,7 @@ def test_large_workers_are_replaced_by_small_ones(monkeypatch):
     assert site.watch(400) == [NEW] * 8
 
 
+@pytest.mark.slow
 def test_a_slow_pull_holds_the_replacing_up_without_stopping_it(monkeypatch):
     site = Site(monkeypatch, *SITES["full-hosts"])
     site.deploy(PULLED)
@@ -118,6 +126,7 @@ def test_the_only_worker_of_the_only_processor_is_replaced(monkeypatch):
     assert (site.watch(60), site.is_stopped) == ([NEW], False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("counts_running", ["true", "false"])
 def test_successors_do_not_inflate_the_workers_of_a_steady_flow(monkeypatch, counts_running):
     flow = f"jobs_per_hour = 7200\nwork_seconds = 4\ncounts_running = {counts_running}"
@@ -131,12 +140,14 @@ def test_successors_do_not_inflate_the_workers_of_a_steady_flow(monkeypatch, cou
     assert most[NEW] <= 1.25 * most[OLD]
 
 
+@pytest.mark.slow
 def test_workers_with_many_slots_are_replaced(monkeypatch):
     site = Site(monkeypatch, 3, 8, STAYS + "jobs_per_processor = 2\nmax_processors = 8", BUSY)
     site.deploy(NEW)
     assert set(site.watch(600)) == {NEW}
 
 
+@pytest.mark.slow
 def test_one_crash_among_many_successors_does_not_stop_the_replacing(monkeypatch):
     site = Site(monkeypatch, *SITES["full-hosts"])
     site.deploy(NEW)
@@ -152,6 +163,7 @@ def test_one_crash_among_many_successors_does_not_stop_the_replacing(monkeypatch
     assert (site.watch(600), site.is_stopped) == ([NEW] * 16, False)
 
 
+@pytest.mark.slow
 def test_after_a_stop_only_new_workers_leave_for_being_idle(monkeypatch):
     site = Site(monkeypatch, *SITES["full-hosts"])
     site.deploy(NEW)
@@ -168,6 +180,7 @@ def test_after_a_stop_only_new_workers_leave_for_being_idle(monkeypatch):
     assert site.watch(600) == [OLD] * old
 
 
+@pytest.mark.slow
 def test_an_edit_on_one_host_is_not_vouched_for_by_the_old_workers_of_others(monkeypatch):
     site = Site(monkeypatch, *SITES["full-hosts"])
     site.deploy(BROKEN, site.nodes[:1])
@@ -175,6 +188,7 @@ def test_an_edit_on_one_host_is_not_vouched_for_by_the_old_workers_of_others(mon
     assert (site.fewest, site.is_stopped) == (15, True)
 
 
+@pytest.mark.slow
 def test_young_workers_of_hosts_that_lack_an_edit_do_not_pass_as_successors(monkeypatch):
     site = Site(monkeypatch, *SITES["full-hosts"])
     for node in site.nodes[1:]:
@@ -186,6 +200,7 @@ def test_young_workers_of_hosts_that_lack_an_edit_do_not_pass_as_successors(monk
     assert (site.watch(300).count(OLD), site.is_stopped) == (15, True)
 
 
+@pytest.mark.slow
 def test_restarts_of_factories_do_not_let_a_broken_version_go_on(monkeypatch):
     site = Site(monkeypatch, *SITES["full-hosts"])
     site.deploy(BROKEN)

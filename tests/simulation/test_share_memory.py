@@ -43,6 +43,7 @@ def make_old(run, monkeypatch):
 # --- with gossip ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_all_factories_know_what_a_target_has_had_by_benchmark():
     run = one_is_late(more_hosts="processors = 4\nbenchmark = { HEPscore23 = 10 }").until(600)
     weights, had = {node.name: node.settings.weight for node in run.nodes}, {"steady": 0, "late": 0}
@@ -62,6 +63,7 @@ def test_fading_alone_changes_no_row():
     assert agent.scheduler.memory.balances["a"].had > 2 * had
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("says_goodbye", [True, False])
 def test_a_restart_of_all_factories_forgets_nothing(says_goodbye):
     run = one_is_late().until(300)
@@ -76,6 +78,7 @@ def test_a_restart_of_all_factories_forgets_nothing(says_goodbye):
     assert after == pytest.approx(before, rel=0.05)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hosts", [1, 3])
 def test_a_new_target_is_due_its_plain_share(hosts):
     run = one_is_late().until(300)
@@ -96,6 +99,7 @@ def test_with_an_older_factory_shares_are_plain_but_use_is_counted(monkeypatch):
     assert [one.factor for one in past(run.until(330), "late")] == [3] * 3
 
 
+@pytest.mark.slow
 def test_workers_are_asked_to_leave_only_for_a_plain_share():
     run = one_is_late(ASKS + "yield_seconds = 30", "work_seconds = 10\nstays = true").until(1500)
     assert past(run, "late")[0].factor > 2
@@ -103,6 +107,7 @@ def test_workers_are_asked_to_leave_only_for_a_plain_share():
     assert len(run.asked_to_leave) == 12
 
 
+@pytest.mark.slow
 def test_spare_machines_of_a_target_that_is_behind_stay_within_its_plain_share():
     counted = MEMORY + 'proof = "job_started"\nwork_command = "/bin/count"\n'
     busy = (counted, "work_seconds = 600\njobs = [[0, 16]]")
@@ -124,6 +129,7 @@ payloads.late = { work_seconds = 14400, empty_hours = [[0, 24]] }
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", ["vacnet", "central"])
 def test_a_target_gets_back_what_it_missed_and_starves_no_other(rule):
     assert simulated(DAYS, "defaults.share_half_life_days = 0", rule=rule)["late"].got_in_all < 0.43
@@ -133,6 +139,7 @@ def test_a_target_gets_back_what_it_missed_and_starves_no_other(rule):
     assert all(10 < processors < 14 for processors in found["late"].over_time[-15:])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", ["vacnet", "central"])
 def test_a_target_that_is_due_half_a_machine_has_one_about_half_the_time(rule):
     half = "targets.late.min_processors = 8\ntargets.steady.target_share = 5\npayloads.late.empty_hours = []"

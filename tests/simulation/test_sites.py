@@ -39,6 +39,7 @@ LONG_RUNNING = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", QUICK)
 def test_no_processor_is_idle_while_there_is_work(name):
     verdict = Judge(SITES[name].site()).run()
@@ -68,12 +69,14 @@ def test_no_queue_starves_beside_others(name):
     assert SITES[name].missed(verdict) == [], msgspec.json.encode(verdict)
 
 
+@pytest.mark.slow
 def test_kept_room_is_used_although_another_target_has_asked_for_room_there_since():
     seed = 52848  # a target with short jobs asks on the host that is emptying for a large one
     site = drawn(seed)["drawn-queues-8"]
     assert site.missed(Judge(site.site(), seed).run()) == []
 
 
+@pytest.mark.slow
 def test_every_site_can_be_simulated():
     for site in (*SITES.values(), *(site for seed in range(20) for site in drawn(seed).values())):
         assert site.site().processors
@@ -99,6 +102,7 @@ def test_rules_that_let_a_processor_wait_for_the_next_machine_are_caught(monkeyp
     assert _verdict().idle > 50
 
 
+@pytest.mark.slow
 def test_a_processor_that_no_machine_may_use_is_not_idle():
     capped = {"job": {"target_share": 1, "fizzle_seconds": 10, "max_machines_running": 3}}
     assert _verdict(targets=capped).idle < 2

@@ -28,6 +28,7 @@ def now_running(run, target="ci"):
     return [one for one in run.machines(target) if one.ended is None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hosts", "processors"), [(1, 4), (3, 8), (12, 2), (2, 512)])
 def test_exactly_the_spare_machines_wait_and_are_neither_jobs_nor_useless(hosts, processors):
     run = Run(hosts, processors, {"ci": (spare(3), SLOW_BOOT + NO_JOBS)}).until(HOUR / 2)
@@ -36,12 +37,14 @@ def test_exactly_the_spare_machines_wait_and_are_neither_jobs_nor_useless(hosts,
     assert status.demand.is_empty
 
 
+@pytest.mark.slow
 def test_jobs_start_at_once_although_machines_need_a_minute_to_boot():
     jobs = f"jobs = {[[at_hour(200 + 45 * number), 1] for number in range(30)]}"
     run = Run(3, 8, {"ci": (spare(2), SLOW_BOOT + jobs)}).until(HOUR / 2)
     assert (max(run.waits("ci")) < 1, len(run.machines("ci")), run.useless("ci")) == (True, 32, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", "jobs_per_processor = 1\nmax_processors = 4"])
 def test_a_burst_waits_no_longer_than_without_spare_machines_and_leaves_only_them(options):
     payload = f"{SLOW_BOOT}jobs = [[0.1, 20]]\n" + "jobs_per_processor = 1\n" * bool(options)
@@ -50,12 +53,14 @@ def test_a_burst_waits_no_longer_than_without_spare_machines_and_leaves_only_the
     assert (len(now_running(runs[1])), runs[1].useless("ci")) == (2, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "most"), [("", 4), ("max_machines_running = 3", 3)])
 def test_spare_machines_stay_within_the_share_and_the_cap(options, most):
     targets = {"ci": (spare(10, options), NO_JOBS), "other": (COUNTED.replace("= 1", "= 3"), NO_JOBS)}
     assert len(Run(4, 4, targets).until(600).machines("ci")) == most
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 4])
 def test_spare_machines_give_way_to_the_jobs_of_another_target_and_come_back(size):
     jobs = f"work_seconds = 600\njobs = [[0.1, {16 // size}]]"
@@ -65,6 +70,7 @@ def test_spare_machines_give_way_to_the_jobs_of_another_target_and_come_back(siz
     assert (run.until(1500).processors(), len(run.machines("ci")), run.useless("ci")) == ({"ci": 6}, 12, 0)
 
 
+@pytest.mark.slow
 def test_only_as_many_give_way_as_are_needed_and_before_any_machine_that_works():
     targets = {
         "ci": (spare(4), NO_JOBS),
@@ -76,6 +82,7 @@ def test_only_as_many_give_way_as_are_needed_and_before_any_machine_that_works()
     assert len(run.machines("ci")) == 4
 
 
+@pytest.mark.slow
 def test_spare_machines_give_way_as_soon_to_pilots_that_were_long_without_work():
     pilots = 'target_share = 1\nproof = "job_started"\nfizzle_seconds = 60\nmin_processors = 8'
     payload = "work_seconds = 9000\nempty_hours = [[0, 1.2]]"
@@ -83,6 +90,7 @@ def test_spare_machines_give_way_as_soon_to_pilots_that_were_long_without_work()
     assert run.until(1.2 * HOUR + 240).processors() == {"pilots": 8}
 
 
+@pytest.mark.slow
 def test_pilots_that_have_work_get_the_room_of_spare_machines():
     pilots = 'target_share = 1\nproof = "job_started"\nfizzle_seconds = 60'
     targets = {"ci": (spare(4), NO_JOBS), "pilots": (pilots, "work_seconds = 600\nempty_hours = [[0, 0.1]]")}
@@ -92,6 +100,7 @@ def test_pilots_that_have_work_get_the_room_of_spare_machines():
     assert len(run.until(HOUR).machines("ci")) <= 6
 
 
+@pytest.mark.slow
 def test_a_spare_machine_is_replaced_before_its_time_gets_short_and_one_is_always_ready():
     jobs = f"jobs = {[[at_hour(seconds), 1] for seconds in (730, 1500, 2300)]}"
     run = Run(2, 4, {"ci": (spare(1, "max_wallclock_seconds = 7200"), SLOW_BOOT + jobs)}).until(HOUR)
@@ -99,6 +108,7 @@ def test_a_spare_machine_is_replaced_before_its_time_gets_short_and_one_is_alway
     assert (max(run.waits("ci")) < 1, max(lives) < 900, run.useless("ci")) == (True, True, 0)
 
 
+@pytest.mark.slow
 def test_jobs_that_nobody_can_take_are_set_aside_and_do_not_keep_the_site_full():
     jobs = "stuck_jobs = 50\njobs = [[0.9, 1]]"
     run = Run(3, 4, {"ci": (spare(2, "find_work_seconds = 60"), jobs)}).until(HOUR)
@@ -170,6 +180,7 @@ def test_no_job_gets_less_than_min_wallclock_seconds():
     assert max((one.ended or HOUR / 2) - one.began for one in run.machines("ci")) < 301
 
 
+@pytest.mark.slow
 def test_spare_machines_use_what_a_backlog_of_large_jobs_leaves_and_a_range_of_sizes_fits_the_host():
     large = (f"{COUNTED}min_processors = 6", "work_seconds = 9000\njobs = [[0, 9]]")
     assert Run(4, 8, {"ci": (spare(1), NO_JOBS), "large": large}).until(600).processors()["ci"] == 1

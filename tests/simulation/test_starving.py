@@ -70,6 +70,7 @@ def test_jobs_are_reported_if_every_host_has_a_veto():
     Health(site).until(500).expect("workers.starved", 360)
 
 
+@pytest.mark.slow
 def test_a_turn_is_no_warning_but_a_job_that_outlasts_it_is():
     turns = CompetingSite(1, 4, gpus=1, a=(GPU, backlog()), b=(GPU, backlog(60)))
     assert Health(turns).until(2500).seen == []

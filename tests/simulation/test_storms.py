@@ -28,6 +28,7 @@ SEEDS_EACH = 1000
 COMMIT_DIGITS = 9
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("datagrams", DATAGRAMS)
 def test_new_seeds_break_no_promise(datagrams, record_property):

@@ -34,16 +34,11 @@ def three(hosts, processors, seed=0, yields=YIELD_SECONDS):
     return run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize(
     ("hosts", "processors"),
-    [
-        (1, 4),
-        (3, 4),
-        (3, 64),
-        *(pytest.param(*site, marks=pytest.mark.slow) for site in ((30, 2), (1, 512))),
-        pytest.param(20, 32, marks=pytest.mark.largest),
-    ],
+    [(1, 4), (3, 4), (3, 64), (30, 2), (1, 512), pytest.param(20, 32, marks=pytest.mark.largest)],
 )
 def test_shares_are_reached_in_the_promised_time_and_then_nobody_is_asked(hosts, processors, seed):
     run = three(hosts, processors, seed).until(300 + PROMISED_SECONDS + 20)
@@ -61,17 +56,20 @@ def test_all_room_that_is_made_for_two_targets_at_once_is_kept_for_them():
     assert sum(target.awaited.processors for target in targets) == len(run.asked_to_leave) == 9
 
 
+@pytest.mark.slow
 def test_room_is_kept_on_two_hosts_while_the_asked_machines_leave_one_by_one():
     large = options(1, "min_processors = 2")
     run = Run(2, 2, {"small": (options(1), STAYS), "large": (large, LATE)}).until(1200)
     assert (run.processors(), len(run.asked_to_leave)) == ({"small": 2, "large": 2}, 2)
 
 
+@pytest.mark.slow
 def test_by_default_nobody_is_asked():
     run = three(3, 4, yields=0).until(1200)
     assert (run.processors(), run.asked_to_leave) == ({"rq": 12}, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("processors", [4, 5, 7])
 def test_targets_do_not_push_each_other_out_where_shares_are_no_whole_machines(processors):
     targets = {"a": (options(1), STAYS), "b": (options(1), LATE), "c": (options(1), LATE)}
@@ -80,12 +78,14 @@ def test_targets_do_not_push_each_other_out_where_shares_are_no_whole_machines(p
     assert all(at < 700 for at, _ in run.asked_to_leave)
 
 
+@pytest.mark.slow
 def test_a_target_gets_room_only_for_the_jobs_that_wait():
     few = f"stays = true\nwork_seconds = 3000\njobs = [[{at_hour(300)}, 2]]"
     run = Run(3, 4, {"rq": (options(1), STAYS), "dask": (options(3), few)}).until(1000)
     assert (run.processors(), len(run.asked_to_leave)) == ({"rq": 10, "dask": 2}, 2)
 
 
+@pytest.mark.slow
 def test_the_share_of_a_target_without_work_is_divided_among_the_others():
     idle = "jobs = [[0, 0]]"
     run = Run(3, 4, {"a": (options(1), STAYS), "b": (options(1), LATE), "c": (options(8), idle)}).until(600)
@@ -104,6 +104,7 @@ def test_one_large_machine_leaves_for_several_small_ones():
     assert (run.processors(), len(run.asked_to_leave)) == ({"large": 8, "small": 8}, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limit", "expected"),
     [("max_machines_per_factory = 1", {"a": 7, "b": 2, "c": 7}), ("min_processors = 9", {"a": 8, "c": 8})],
@@ -128,6 +129,7 @@ def test_a_target_whose_machines_have_not_left_is_asked_last():
     assert Run(1, 16, targets).until(300 + 2 * PROMISED_SECONDS + 60).processors()["b"] == 2
 
 
+@pytest.mark.slow
 def test_rounding_leaves_no_target_without_its_whole_machines():
     targets = dict.fromkeys("abcdef", (options(1), STAYS)) | {"late": (options(1), LATE)}
     run = Run(1, 24, targets).until(1500)
@@ -141,6 +143,7 @@ def test_a_target_that_is_due_less_than_a_machine_gets_one():
     assert (run.processors(), len(run.asked_to_leave)) == ({"a": 12, "large": 4}, 4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("big", "small"), [("min_processors = 8", ""), ("", 'memory_per_processor = "8 GiB"')]
 )
@@ -150,6 +153,7 @@ def test_jobs_within_their_targets_share_get_room_although_more_must_leave_than_
     assert run.until(300 + PROMISED_SECONDS).processors()["b"] == 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", ["odd_300_part = 1", "error_part = 1\nerror_code = 600"])
 def test_a_target_whose_machines_find_nothing_sends_others_away_less_and_less_often(failure):
     run = Run(1, 8, {"a": (options(1), STAYS), "b": (options(1), f"{LATE}\n{failure}")}).until(7200)
@@ -165,6 +169,7 @@ def test_a_job_above_those_set_aside_gets_room_without_the_patience_of_a_probe()
     assert [at > 325 for at, _ in run.asked_to_leave] == [True]
 
 
+@pytest.mark.slow
 def test_a_target_gets_its_share_back_after_a_spell_of_failures():
     run = Run(
         2, 4, {"a": (options(1), STAYS), "b": (options(1), LATE + "\nerror_part = 1\nerror_code = 600")}
@@ -181,6 +186,7 @@ def test_those_that_end_first_are_asked():
     assert {order.uuid for _, order in run.asked_to_leave} == set(oldest)
 
 
+@pytest.mark.slow
 def test_a_target_without_a_command_gets_room_once_it_is_woken():
     run = Run(3, 4, {"rq": (options(1), STAYS), "plain": (options(1, asks=QUICK), LATE)}).until(900)
     assert run.asked_to_leave == []

@@ -111,6 +111,7 @@ def try_all(site, names, seconds):
     return [one.name for one in due], given_up
 
 
+@pytest.mark.slow
 def test_many_targets_are_tried_in_turn_and_leave_room_for_jobs(monkeypatch):
     idle = {f"idle{number}": (STAYS, NO_JOBS) for number in range(12)}
     site = site_of(monkeypatch, 2, 4, ONE_LONG_JOB, **idle)
@@ -120,6 +121,7 @@ def test_many_targets_are_tried_in_turn_and_leave_room_for_jobs(monkeypatch):
     assert len(site.run.machines("app")) == 1
 
 
+@pytest.mark.slow
 def test_a_site_that_is_full_of_busy_workers_lends_one_processor_at_a_time(monkeypatch):
     idle = {f"idle{number}": (STAYS, NO_JOBS) for number in range(3)}
     site = site_of(monkeypatch, 2, 2, BUSY, **idle)

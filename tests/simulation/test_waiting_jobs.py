@@ -93,6 +93,7 @@ def test_a_target_is_failing_within_two_minutes_if_all_its_machines_fail(error_p
     assert set(seen) == ({("t", True)} if is_failing else set())
 
 
+@pytest.mark.slow
 def test_a_few_failures_beside_long_jobs_are_no_warning():
     run = Run(4, 64, {"t": (SHARE + QUICK, "work_seconds = 86400\nerror_part = 0.05\nerror_code = 600")})
     for now in range(20, 200, 10):

@@ -51,6 +51,7 @@ def workers(*changes, rule="vacnet"):
     return by_target(site(text, "hours = 0.2", *changes), rule)
 
 
+@pytest.mark.slow
 def test_the_result_says_when_shares_were_reached_and_who_yielded():
     targets = workers()
     assert [targets[name].machines_asked_to_leave for name in ("rq", "celery", "dask")] == [9, 0, 0]
@@ -59,6 +60,7 @@ def test_the_result_says_when_shares_were_reached_and_who_yielded():
     assert (without["rq"].machines_asked_to_leave, without["dask"].reached_seconds) == (0, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", RULES)
 def test_workers_that_stay_take_many_jobs_and_are_not_useless_with_390(rule):
     rq = workers("payloads.rq.jobs = [[0, 30]]", "payloads.rq.drained_code = 390", rule=rule)["rq"]

@@ -122,6 +122,7 @@ def test_a_worker_leaves_for_the_default_age_only_after_its_long_job(aging_worke
     assert asked_at > 2500
 
 
+@pytest.mark.slow
 def test_workers_that_were_busy_at_the_default_age_do_not_all_leave_when_their_jobs_end(short_default_age):
     run = site(jobs((10, 500), (600, 12)), "idle_seconds = 9000\n")
     with_lengths(run, 2, 1900).until(3100)
@@ -186,6 +187,7 @@ def test_busy_workers_that_are_unhealthy_do_not_leave_as_surplus():
     assert not asked(run, NOT_NEEDED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", ["command =", 'root_image = "shop"\nentrypoint ='])
 def test_a_solo_worker_stays_during_a_long_job_without_a_warning(monkeypatch, program):
     change_reports(monkeypatch, is_silent=True, running=0)
@@ -219,6 +221,7 @@ def test_deaf_workers_on_several_hosts_are_replaced_one_at_a_time():
     assert min(later - earlier for earlier, later in pairwise(times)) > 15
 
 
+@pytest.mark.slow
 def test_replacing_backs_off_while_the_new_workers_are_deaf_too(monkeypatch):
     run = deaf_site(3)
     monkeypatch.setattr(Workload, "_take_more", lambda *_: None)
@@ -285,6 +288,7 @@ def test_an_old_answer_of_a_queue_that_is_seldom_polled_makes_no_worker_stuck():
     assert not asked(run, STUCK)
 
 
+@pytest.mark.slow
 def test_no_worker_is_stuck_in_half_an_hour_of_long_and_short_jobs():
     batches = [(10, 6), *((20 + 100 * number, 150) for number in range(18))]
     run = with_lengths(site(jobs(*batches)), 900, *[4, 0.2] * 9)
@@ -318,6 +322,7 @@ def test_only_one_worker_is_replaced_in_five_minutes_if_all_are_unhealthy():
     assert warnings(run) == ["workers.unhealthy"]
 
 
+@pytest.mark.slow
 def test_replacing_backs_off_if_the_checks_of_new_workers_pass_and_fail_later():
     run, seen = site(jobs((9999, 1)), "min_machines_running = 6\n").until(100), set()
     for now in range(100, 900):
@@ -352,6 +357,7 @@ def rates(node):
     return published_rates(node.agent.scheduler.targets["app"], node.now)
 
 
+@pytest.mark.slow
 def test_every_factory_shows_the_jobs_per_minute_of_the_whole_space():
     run = site("jobs_per_hour = 14400\nwork_seconds = 2")
     assert rates(run.until(2).nodes[0]).done_per_minute is None
@@ -367,6 +373,7 @@ def test_the_rate_falls_to_zero_after_the_last_worker_has_left():
     assert [rates(node).done_per_minute for node in run.until(400).nodes] == [0, 0]
 
 
+@pytest.mark.slow
 def test_the_rate_is_partial_while_a_factory_is_down_and_whole_after_its_restart():
     run = site("work_seconds = 2\njobs = [[0, 99999]]").until(300)
     whole = rates(run.nodes[0]).done_per_minute

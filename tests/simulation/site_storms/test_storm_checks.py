@@ -163,6 +163,7 @@ RIVAL_CASES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", RIVAL_CASES)
 def test_a_storm_passes_and_finds_a_bug_in_the_rules_for_competing_queues(monkeypatch, failure):
     storm, rule, broken = RIVAL_CASES[failure]
