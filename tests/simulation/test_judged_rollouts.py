@@ -9,7 +9,7 @@ from tests.simulation import good_rollouts
 from tests.simulation.deployed_site import BROKEN, NEW, NO_JOBS, OLD
 from tests.simulation.judged_site import DEAF, FAILS, HANGS, HANGS_IN_JOB, UNHEALTHY, JudgedSite
 from vacnet.gossip.evidence_rows import Concern
-from vacnet.view.faults import describe_fault
+from vacnet.view.faults import describe_fault, failing_trial
 from vacnet.view.rollouts import rollout_of
 
 pytestmark = pytest.mark.medium
@@ -152,6 +152,21 @@ def test_a_bad_version_fails_although_it_has_replaced_the_only_worker(monkeypatc
     site.roll_out(version)
     site.watch(300)
     assert site.fault is BAD[version]
+
+
+@pytest.mark.parametrize(("version", "is_warned_of"), [(FAILS, True), (NEW, False)])
+def test_a_version_that_fails_rare_jobs_is_warned_of_before_its_verdict(monkeypatch, version, is_warned_of):
+    site = JudgedSite(
+        monkeypatch, 1, 2, "min_machines_running = 1\n", "jobs_per_hour = 300\nwork_seconds = 3"
+    )
+    site.deploy(version)
+    warnings = []
+    while site.clock.now < 1500 and not (warnings or site.is_stopped):
+        site.watch(2)
+        warnings = list(filter(None, map(failing_trial, targets(site))))
+    assert (bool(warnings), site.is_stopped) == (is_warned_of, False)
+    if is_warned_of:
+        wording.check(warnings)
 
 
 @pytest.mark.slow

@@ -312,7 +312,8 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         Status.WARNING,
         (
             "a target's rollout has stopped, because the new machines fail or have no room, the image "
-            "cannot be fetched for a restart, or the target's files cannot be read or keep changing"
+            "cannot be fetched for a restart, or the target's files cannot be read or keep changing. It also "
+            "warns if the new workers have failed all their jobs, but too few for a verdict"
         ),
     ),
     Topic.WAITING: ConditionKind(

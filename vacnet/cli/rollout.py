@@ -52,7 +52,7 @@ def wait_for_rollout(
     Raises:
         CommandError: the replacing has stopped, leaves out some machines, or is not over in time.
     """
-    began, status, printed = time.monotonic(), "", ""
+    began, status, printed, failing = time.monotonic(), "", "", ""
     print_at, answered_at = began + FIRST_LINE_SECONDS, began
     with WaitingLine("waiting") as show:
         for answer in poll(lambda: client.rollout(target, time.monotonic() - began), timeout):
@@ -71,10 +71,13 @@ def wait_for_rollout(
                 return answer
             else:
                 status = rollouts.progress(answer)
+                failing = next((one.name for one in answer.targets if one.waits_for == "failed-jobs"), "")
             show(status)
             if status != printed and time.monotonic() >= print_at:
                 output.print_message(status)
                 printed, print_at = status, time.monotonic() + LINE_SECONDS
     text = f"workers are still being replaced after {timeout:g} s: {status}"
     remedy = f"the rollout continues, and `vacnet why {target or 'TARGET'}` shows what it is waiting for"
+    if failing:
+        remedy = rollouts.advice_for_failed_jobs(failing)
     raise CommandError("rollout.timeout", text, remedy, exit_code=Exit.TOO_SLOW)

@@ -57,6 +57,13 @@ def _left(target: TargetRollout) -> str:
     return f"{clean(target.name)}: {plural(target.outdated, 'outdated machine')} left{waits}"
 
 
+def advice_for_failed_jobs(target: str) -> str:
+    return (
+        f"the new settings stay in place; `vacnet logs {clean(target)} --space` shows why jobs fail, and "
+        "`vacnet config push --undo` rolls back"
+    )
+
+
 def finished(state: SpaceRollout) -> str:
     """Return the message for a replacement that is over."""
     lines = list(map(_outcome, state.targets)) or ["no running workers needed to be replaced"]

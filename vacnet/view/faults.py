@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.long_running.trials import Fault
 from vacnet.api.concerns import FAULTS
+from vacnet.api.conditions import TargetProblem
 from vacnet.gossip.evidence_rows import Concern
+from vacnet.problems import Problem
 from vacnet.quantities import plural
 
 
@@ -33,3 +36,13 @@ def _counts(fault: Fault) -> str:
         f"{before.failed} of {before.ended} in old ones" if before.ended else "the last old ones succeeded"
     )
     return f"{new.failed} of {plural(new.ended, 'job')} failed in new workers, and {others}"
+
+
+def failing_trial(target: ScheduledTarget) -> Problem | None:
+    """Warn before the verdict, which takes many minutes if jobs are rare."""
+    if not (failed := target.rollout.judge.failures_on_trial(target.local)):
+        return None
+    name = target.name
+    text = f"all {failed} jobs of {name}'s new workers have failed, and the rollout waits for more results"
+    remedy = f"read `vacnet logs {name} --space`, and roll back with `vacnet config push --undo` if necessary"
+    return TargetProblem("rollout.failing", text, remedy, target=name)

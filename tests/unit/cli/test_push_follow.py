@@ -119,6 +119,13 @@ def test_only_a_bad_version_is_rolled_back(site, end, code):
     assert site.versions() == [2, 2, 1]
 
 
+def test_a_timeout_while_new_workers_fail_jobs_says_how_to_roll_back(site):
+    done = deploy(site, 2, replace(BUSY, waits_for="failed-jobs"), "--undo-on-failure", "--timeout", "0")
+    assert done.returncode == Exit.TOO_SLOW
+    assert "--undo" in done.stderr.splitlines()[-1]
+    check_wording(done)
+
+
 def test_a_bad_version_that_was_edited_long_before_its_push_is_rolled_back(site):
     deploy(site, 2, replace(STOPPED, has_changed=False, is_latest=True), "--undo-on-failure")
     assert site.versions() == [1] * 3

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from vacnet.agent.local_target import LocalTarget
-from vacnet.agent.long_running.concerns import Look, fails_all_jobs
+from vacnet.agent.long_running.concerns import FAILURES_MIN, Look, fails_all_jobs, results_of
 from vacnet.agent.long_running.evidence import HostEvidence, SpaceEvidence
 from vacnet.agent.long_running.trials import Trial
 from vacnet.agent.own_machine import OwnMachine
@@ -66,6 +66,13 @@ class Judge(msgspec.Struct):
     @property
     def waits_for(self) -> Concern:
         return max((one.waits_for for one in self.trials.values()), default=Concern.NONE)
+
+    def failures_on_trial(self, local: LocalTarget) -> int:
+        """Return how many jobs have failed in workers on trial that never succeed, if that is not chance."""
+        held = {uuid for uuid, one in self.trials.items() if one.waits_for is Concern.FAILED_JOBS}
+        workers = (one for one in local.unfinished() if one.uuid in held and fails_all_jobs(one))
+        failed = sum(results_of(one).failed for one in workers)
+        return failed if failed >= FAILURES_MIN else 0
 
     def read_reports(self, local: LocalTarget, adopted_at: float, now: float) -> None:
         self.evidence.read_reports(self._workers(local), self.trials, adopted_at, now)

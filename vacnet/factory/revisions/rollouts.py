@@ -31,7 +31,7 @@ from vacnet.machines.rows import read_outcome
 from vacnet.outcomes import Kind
 from vacnet.problems import Problem
 from vacnet.record.rows import MachineRecord, RecordError
-from vacnet.view.faults import describe_fault
+from vacnet.view.faults import describe_fault, failing_trial
 
 CHECK_SECONDS = 2.0
 
@@ -121,6 +121,7 @@ class Rollouts(msgspec.Struct):
     def _problems(self, now: float) -> Iterator[Problem | None]:
         yield from (stop.problem for stop in self._stops.values())
         yield from (_no_room(target, now) for target in self._targets())
+        yield from (failing_trial(target) for target in self._targets() if target.name not in self._stops)
         for name in self.revisions.targets:
             yield from (self.images.failure(name), self.revisions.problem(name))
 
