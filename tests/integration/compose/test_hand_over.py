@@ -103,7 +103,7 @@ def host(site):
     return host
 
 
-def test_the_import_and_two_edited_lines_hand_over_the_worker_and_each_job_ends_once(site, host):
+def test_the_import_and_three_edited_lines_hand_over_the_worker_and_each_job_ends_once(site, host):
     host.do(Block("docker compose up --detach"))
     site.wait(is_up, "the web service answers")
     target, sent = host.etc / "conf.d/worker.toml", []
@@ -125,6 +125,7 @@ def test_the_import_and_two_edited_lines_hand_over_the_worker_and_each_job_ends_
     edit(host.home / "compose.yaml", "  redis:\n", f"  redis:\n    {' '.join(ports.split())}\n")
     host.do(Block("docker compose up --detach redis"))
     edit(target, "# queue = ", "queue = ")
+    edit(target, "# jobs_per_processor = ", "jobs_per_processor = ")
     host.do(Block("vacnet why worker", until="polled"))
     for number in range(1000, 1040):
         ask(number)

@@ -1,6 +1,7 @@
 """`vacnet config import --service` on the JSON that Compose writes. Compose itself is not run here."""
 
 import json
+import re
 import stat
 
 import pytest
@@ -300,13 +301,58 @@ def test_a_queue_behind_sentinel_is_enabled_if_the_masters_name_is_known(importe
     assert (target.queue and target.queue.master_name, "master_name = " in imported.text) == (master, True)
 
 
+def test_jobs_per_processor_is_commented_out_and_enabled_together_with_the_queue(imported):
+    assert imported(INSIDE).jobs_per_processor == 0
+    enabled = re.sub(r"(?m)^# (?=\w+ = )", "", imported.text)
+    (imported.etc / "conf.d/worker.toml").write_text(enabled)
+    (target,) = load_config(imported.etc).settings.targets
+    assert (target.queue.names(), target.jobs_per_processor) == (("a",), 4)
+
+
 # --- what is said -----------------------------------------------------------------------------------
+
+NO_EVENTS, SLOW_START = "compose.no-task-events", "queue.celery-flags"
+
+
+@pytest.mark.parametrize(
+    ("flags", "broker", "expected"),
+    [
+        ("", "redis://redis", {NO_EVENTS, SLOW_START}),
+        ("", OUTSIDE, {NO_EVENTS, SLOW_START}),
+        ("", "", {NO_EVENTS}),
+        ("", "amqp://rabbit.example.org", {SLOW_START}),
+        ("-E", "redis://redis", {SLOW_START}),
+        ("-E --without-mingle --disable-prefetch", "redis://redis", set()),
+    ],
+)
+def test_the_flags_that_celery_lacks_are_listed_and_not_added(imported, flags, broker, expected):
+    command = f"celery -A shop worker -Q a -c 2 {flags}".split()
+    target = imported({"command": command, "environment": {"CELERY_BROKER_URL": broker}})
+    assert {note["code"] for note in imported.notes if note["key"].endswith(".command")} == expected
+    assert (list(target.command), target.target_share) == (command, 1)
+
+
+@pytest.mark.parametrize(
+    ("image", "other", "expected"),
+    [
+        ("shop:1", {"image": "shop:1", "build": {"context": "/a"}}, ["image"]),
+        ("shop-redis:latest", {"build": {"context": "/a"}}, ["image"]),
+        ("shop:1", {"image": "shop:2", "build": {"context": "/a"}}, []),
+        ("shop:1", {"image": "shop:1"}, []),
+    ],
+)
+def test_an_image_that_another_service_builds_is_listed_as_only_on_this_host(
+    imported, image, other, expected
+):
+    imported({"image": image}, redis=other)
+    assert imported.keys("compose.this-host-only") == expected
 
 
 def test_the_output_and_the_file_list_what_differs(imported, tmp_path):
     media = {"type": "volume", "source": "media", "target": "/media"}
     more = {"privileged": True, "restart": "always", "build": {"context": "/a"}, "volumes": [media]}
-    imported.write(INSIDE | more | {"networks": {"default": None}})
+    command = ["celery", "-A", "shop", "worker", "-Qa", "-c4"]
+    imported.write(INSIDE | more | {"command": command, "networks": {"default": None}})
     done = imported.run()
     wording.check(
         (done.stderr + done.stdout + imported.files()["worker.toml"].decode()).replace(str(tmp_path), "")

@@ -8,7 +8,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from vacnet.agent.workers.flags import lacks_task_events
 from vacnet.cli.checks.mounts import opens_engine
+from vacnet.cli.checks.worker_flags import check_flags
 from vacnet.cli.config.imported import SettingsImported
 from vacnet.cli.config.init import config_flag
 from vacnet.cli.config.run_compose import Rendered, is_rendered, render
@@ -19,12 +23,15 @@ from vacnet.config.compose.convert import convert
 from vacnet.config.compose.draft import Draft
 from vacnet.config.compose.project import ComposeError, Project, parse_project
 from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.model import Target
 from vacnet.config.patterns import TARGET_NAME
+from vacnet.config.queue import QUEUE, Queue, QueueKind
 from vacnet.config.settings import read_settings
 from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
 from vacnet.host.load_config import load_config, shell_path
 from vacnet.host.settings import RunOptions, find, host_defaults, read_files
+from vacnet.machines.environment import Launch
 from vacnet.paths import exists
 
 _OTHER_NAME = "choose another name with --name; nothing was written"
@@ -43,9 +50,10 @@ def import_compose(given: Sequence[Path], to: Path, *, service: str, name: str, 
     file = to / "conf.d" / f"{name}.toml"
     # The target comes last, because a running factory reads it at once.
     texts = {file.with_suffix(".env"): draft.variables_text()} if draft.variables else {}
+    has_settings = _check_is_new(name, (*texts, file), to)
+    if target := _read_target(name, SourceFile(str(file), draft.settings_text(name).encode()), to):
+        _note_celery_flags(draft, target)
     texts[file] = draft.settings_text(name)
-    has_settings = _check_is_new(name, texts, to)
-    _check_is_valid(name, SourceFile(str(file), texts[file].encode()), to)
     _write_all(texts)
     if as_json:
         files, sources = tuple(map(str, texts)), tuple(map(str, paths))
@@ -87,25 +95,43 @@ def _opens_engine(path: str) -> bool:
     return "\0" not in path and opens_engine(Path(path))
 
 
-def _check_is_valid(name: str, target: SourceFile, to: Path) -> None:
-    """A factory would refuse all its settings if the target contradicted `[defaults]`, for example."""
+def _read_target(name: str, file: SourceFile, to: Path) -> Target | None:
+    """Raise `CommandError` if it contradicts `[defaults]`, for example: a factory would refuse everything."""
     places = find(RunOptions(config=to))
     files, _ = read_files(places.settings_files())
-    for problem in read_settings([*files, target], host_defaults(places)).problems:
+    parsed = read_settings([*files, file], host_defaults(places))
+    for problem in parsed.problems:
         if problem.fatal and f"{problem.key}.".startswith(f"targets.{name}."):
             text = f"the target would not be valid: {problem.text}"
             remedy = "change the service or your settings; nothing was written"
             raise CommandError("import.invalid-target", text, remedy, exit_code=Exit.BAD_SETTINGS)
+    return next((one for one in parsed.draft.targets if one.name == name), None) if parsed.draft else None
 
 
-def _check_is_new(name: str, texts: Mapping[Path, str], to: Path) -> bool:
+def _note_celery_flags(draft: Draft, target: Target) -> None:
+    """Give the advice now, even if `queue` is commented out: a later change replaces all workers."""
+    table = draft.proposed("queue")
+    queue = QUEUE(table) if table else None
+    if isinstance(queue, Queue) and queue.kind is QueueKind.CELERY:
+        enabled = replace(target, queue=queue, jobs_per_processor=draft.proposed("jobs_per_processor") or 0)
+        for problem in check_flags(enabled, queue, Launch(variables=draft.variables)):
+            draft.note(("command",), problem.code, problem.text, problem.remedy)
+        if queue.expanded(draft.variables).is_on_rabbitmq:
+            return
+    if lacks_task_events(target.command_line):
+        text = "a rollout notices failing tasks only if Celery runs with -E, on Redis"
+        remedy = "add -E now, because the old workers need it too"
+        draft.note(("command",), "compose.no-task-events", text, remedy)
+
+
+def _check_is_new(name: str, paths: Sequence[Path], to: Path) -> bool:
     """Raise `CommandError` if the name is taken. Return whether the directory has settings."""
     loaded = load_config(to)
     for key, place in loaded.draft.places.items() if loaded.draft else ():
         if f"{key}.".startswith(f"targets.{name}."):
             raise CommandError("import.exists", f"{place.file} already has a target {name}", _OTHER_NAME)
     # An environment file in the target's own folder would be read in place of the new one.
-    for path in filter(exists, (*texts, to / "files" / name / f"{name}.env")):
+    for path in filter(exists, (*paths, to / "files" / name / f"{name}.env")):
         raise CommandError("import.exists", f"{path} already exists", _OTHER_NAME)
     return bool(loaded.files)
 

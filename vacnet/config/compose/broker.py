@@ -64,12 +64,12 @@ def _for_host(draft: Draft, url: str, servers: list[Server]) -> tuple[str, bool]
             user, at, _ = parts.netloc.rpartition("@")
             url = url.replace(f"://{parts.netloc}", f"://{user}{at}{address}", 1)
         if published:
-            remedy = "for several hosts, use an address of the broker that all of them can reach"
+            remedy = "for several hosts, give the broker a password and an address that all of them can reach"
             draft.note((), HOST_ONLY, f"{needs}, so queue uses {address}", remedy)
             continue
         is_usable = False
         ports = f'add `ports: ["{address}:{server.port}"]` to {broker.name} in Compose' if broker else ""
-        remedy = f"{ports or 'check its address'}, {_ENABLE}"
+        remedy = f"for a single host, {ports}, {_ENABLE}" if ports else f"check its address, {_ENABLE}"
         draft.note((), "compose.broker-unreachable", f"{needs}, so queue is commented out", remedy)
     return url, is_usable
 

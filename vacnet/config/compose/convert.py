@@ -8,7 +8,7 @@ import re
 from vacnet.config.compose.draft import CHANGED, HOST_ONLY, NOT_CARRIED, Draft, literal
 from vacnet.config.compose.left_over import name_left_over
 from vacnet.config.compose.network import convert_network
-from vacnet.config.compose.project import KeyPath, Project
+from vacnet.config.compose.project import KeyPath, Project, Service
 from vacnet.config.compose.queue import propose_scaling
 from vacnet.config.compose.volumes import OpensEngine, convert_volumes
 from vacnet.config.long_running import FIZZLE_SECONDS
@@ -43,11 +43,12 @@ def convert(project: Project, service: str, *, name: str, file: str, opens_engin
 
 def _convert_image(draft: Draft) -> None:
     service = draft.service
-    image = service.take("image", kind=str) or f"{draft.project.name}-{service.name}".lower()
+    image = service.take("image", kind=str) or _default_image(draft.project, service)
     draft.options["machine_model"] = "docker"  # whatever `[defaults]` says
     draft.set(("image",), "root_image", f"docker://{image}")
     is_built = service.take("build", kind=object) is not None
-    if is_built or image.startswith("localhost/") or service.look("pull_policy", kind=str) == "never":
+    is_never_pulled = image.startswith("localhost/") or service.look("pull_policy", kind=str) == "never"
+    if is_never_pulled or image.removesuffix(":latest") in _built_images(draft.project):
         draft.note(
             ("build",) if is_built else ("image",),
             HOST_ONLY,
@@ -55,6 +56,19 @@ def _convert_image(draft: Draft) -> None:
             "for other hosts, push it to a registry and use that name in root_image; after a new build under "
             "the same name, run `vacnet target restart`",
         )
+
+
+def _default_image(project: Project, service: Service) -> str:
+    return f"{project.name}-{service.name}".lower()
+
+
+def _built_images(project: Project) -> set[str]:
+    """Often only one of the services that share an image has `build`."""
+    return {
+        (service.look("image", kind=str) or _default_image(project, service)).removesuffix(":latest")
+        for service in (Service(project, name) for name in project.services)
+        if service.look("build", kind=object) is not None
+    }
 
 
 def _convert_variables(draft: Draft) -> None:

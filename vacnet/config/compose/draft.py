@@ -65,6 +65,11 @@ class Draft:
             assert isinstance(items, list)  # noqa: S101 (only this method sets such options)
             items.append(Disabled(item) if is_disabled else item)
 
+    def proposed(self, option: str) -> object:
+        """Return an option's value, even if it is commented out; None if there is none."""
+        value = self.options.get(option)
+        return value.value if isinstance(value, Disabled) else value
+
     def set_variable(self, name: str, value: str) -> None:
         if re.fullmatch(NAME, name) and "\0" not in value:
             self.variables[name] = value

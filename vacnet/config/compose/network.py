@@ -41,8 +41,8 @@ def convert_network(draft: Draft) -> None:
         path,
         HOST_ONLY,
         f"the network {network.name} exists only on this host, and `docker compose down` may remove it",
-        "to run workers on other hosts, publish the ports that they need, use those addresses in their "
-        "variables, and remove network",
+        "to run workers on other hosts, protect the services that they need with passwords, publish their "
+        "ports on this host's address, use that address in the workers' variables, and remove network",
     )
     for other in sorted(joined.keys() - {chosen}):
         service.take("networks", other, kind=object)

@@ -73,7 +73,11 @@ def _propose_queue(draft: Draft, worker: Worker) -> bool:
         processors = draft.options.get("min_processors", 1)
         assert isinstance(processors, int)  # noqa: S101 (it was checked)
         slots, rest = divmod(int(worker.concurrency), processors)
-        draft.options["jobs_per_processor"] = int(worker.concurrency) / processors if rest else slots
+        jobs = int(worker.concurrency) / processors if rest else slots
+        draft.options["jobs_per_processor"] = jobs if is_usable else Disabled(jobs)
+        if not is_usable:
+            text = "jobs_per_processor is commented out too, because it needs queue"
+            draft.note((), CHANGED, text, "enable both together")
     text = "with queue, vacnet starts as many workers as the waiting jobs need and the hosts can hold"
     remedy = "set max_machines_running if jobs must run in order, or could overload your database"
     draft.note((), CHANGED, text, remedy)
