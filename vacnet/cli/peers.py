@@ -138,6 +138,8 @@ def add(peer: str, /, *, config: Path | None = None, options: OutputOptions = DE
     _check_address(peer, config)
     path, changed = _edit(config, lambda toml: add_peer(toml, peer))
     text = f"{peer} {'was added to' if changed else 'is already in'} {path}"
+    if changed:
+        text += "\nif it is a new host, set it up with `vacnet config push --package FILE`"
     output.print_result(PeersFileChanged(file=str(path), peer=peer, changed=changed), text, options)
 
 

@@ -59,6 +59,7 @@ def test_a_site_that_subscribes_gets_the_targets_of_the_pipe(site) -> None:
     site.do(Block(pipe, file="/etc/vacnet/www/experiment.pipe"))
     no_libvirt = '[runtimes.libvirt]\nuri = "qemu+unix:///system?socket=/nonexistent"\n'
     site.do(Block(no_libvirt, file="/etc/vacnet/conf.d/libvirt.toml"))
+    site.words["/etc/grid-security/certificates"] = "/etc/ssl/certs"
     site.do(START)
     _, listed = map(site.do, blocks_of(DOCS / "grid-sites/pilots.md"))
     assert re.findall(r"experiment-(\w+) .*50%", listed) == ["container", "vm"], listed
