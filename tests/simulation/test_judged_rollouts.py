@@ -169,6 +169,16 @@ def test_a_version_that_fails_rare_jobs_is_warned_of_before_its_verdict(monkeypa
         wording.check(warnings)
 
 
+@pytest.mark.parametrize("seed", [2, 9, 10])
+def test_a_worker_that_has_only_failed_stays_on_trial_while_jobs_keep_coming(monkeypatch, seed):
+    site = JudgedSite(
+        monkeypatch, 1, 4, "min_machines_running = 3\n", "jobs_per_hour = 200\nwork_seconds = 3", seed
+    )
+    site.deploy(FAILS)
+    assert site.watch(400).count(OLD) == 3
+    assert site.failed[FAILS]
+
+
 @pytest.mark.slow
 def test_a_version_that_fails_jobs_gets_no_more_of_them(monkeypatch):
     site = JudgedSite(monkeypatch, 3, 8, payload=STEADY)

@@ -29,7 +29,8 @@ TURNS, JOBS_MIN = 4, 20
 LULL_SECONDS = 60.0
 """A worker waits for its turn at a job, unless the old ones have taken none for so long."""
 FAILURES_MIN = 3
-"""Fewer failed jobs hold a worker back only for `LASTING_SECONDS`."""
+DOUBT_SECONDS = 600.0
+"""A worker with fewer failed jobs waits for another, unless the old ones have taken none for so long."""
 
 
 class Look(msgspec.Struct, frozen=True, kw_only=True):
@@ -115,7 +116,8 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
         if self.host.jobs_fail_anyway or comparison.old_mostly_fail:
             return Concern.NONE
         if results_of(worker).failed:
-            is_awaited = self.has_outdated and (report.running or comparison.total.new.failed >= FAILURES_MIN)
+            expects_job = report.running or self.now < self.space.old_job_at + DOUBT_SECONDS
+            is_awaited = self.has_outdated and (expects_job or comparison.total.new.failed >= FAILURES_MIN)
             return Concern.FAILED_JOBS if is_recent or is_awaited else Concern.NONE
         return self._first_job(report) if self.has_outdated and not report.is_paused else Concern.NONE
 
