@@ -68,7 +68,7 @@ class Comparison(msgspec.Struct):
     _first_failure_at: float = math.inf
     _old_before_failure: Attempts = Attempts()
     _old_begun_meanwhile: int = 0
-    """The jobs that old workers began while new ones were failing theirs."""
+    """The jobs that old workers began between the first and the latest failure of the new ones."""
 
     def add(self, new: Attempts, old: Attempts, now: float) -> None:
         """Take the attempts since the last call."""
@@ -77,7 +77,7 @@ class Comparison(msgspec.Struct):
             if self._first_failure_at == math.inf:
                 self._first_failure_at, self._old_before_failure = now, self.total.old
         if now < self.failed_at + ROUND_SECONDS:
-            self._old_begun_meanwhile += old.begun
+            self._old_begun_meanwhile = (self.total.old + old - self._old_before_failure).begun
         if not self._open.new_tried and now >= self._opened_at + ROUND_SECONDS:
             self._open, self._opened_at = Round(), now  # those of the old workers were too early
         self.total = Round(self.total.new + new, self.total.old + old)

@@ -21,3 +21,11 @@ def test_new_workers_may_suffer_first_and_last_from_an_outage():
 
 def test_a_third_bad_round_is_no_outage():
     assert is_worse((GOOD, GOOD), (BAD, GOOD), (BAD, GOOD), (BAD, GOOD))
+
+
+def test_a_version_that_fails_every_job_is_found_although_the_jobs_come_far_apart():
+    comparison, fails, succeeds = Comparison(), Attempts(begun=1, failed=1), Attempts(begun=1, succeeded=1)
+    for now in range(0, 600, 60):
+        comparison.add(fails, Attempts(), now)
+        comparison.add(Attempts(), succeeds, now + 30)
+    assert comparison.fails_every_job(600, old_are_gone=False)
