@@ -154,6 +154,20 @@ def test_no_file_becomes_more_readable(site, checkout):
     assert [modes(site, path) for path in private] == [{0o600}] * 4
 
 
+def test_a_file_stays_private_if_it_is_moved_and_edited_or_its_directory_is_renamed(site, checkout):
+    write(site.hosts[0] / "files/app/keys/same", "1\n")
+    write(site.hosts[0] / "files/app/keys/edited", "2\n")
+    (site.hosts[0] / "files/app/keys").chmod(0o750)
+    push_secret(site, "files/app/old/token")
+    write(checkout / "files/app/secrets/renamed", "1\n")
+    write(checkout / "files/app/secrets/edited", "3\n")
+    write(checkout / "files/app/new/token", "PASSWORD=2\n")
+    write(checkout / "files/app/new/public", "4\n")
+    assert site.push("--from", checkout) == {}
+    paths = ("secrets/renamed", "secrets/edited", "new/token", "new/public")
+    assert [modes(site, f"files/app/{one}") for one in paths] == [{0o640}, {0o640}, {0o600}, {0o644}]
+
+
 @pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
 def test_a_strict_umask_hides_only_what_is_not_in_git(site, checkout):
     write(checkout / "files/app/lib/new.py", "pass\n")

@@ -82,22 +82,38 @@ class Checkout:
     def tree(self, present: Tree) -> Tree:
         """Return the directory's files, with the owners and permissions that they have on a host."""
         files = (entry for entry in present.paths.values() if entry.kind == "file")
-        private = {entry.content: entry for entry in files if _is_private(entry)}
+        missing = dict(self._missing_private_files(present.paths))
+        private = {entry.content: entry for entry in (*missing.values(), *files) if _is_private(entry)}
+        namesakes = {Path(path).name: entry for path, entry in missing.items()}
         ownership = replace(self._ownership, own_files=self._ownership.own_files.union(present.own_files))
         paths = {}
         for path, new in self._paths.items():
             if not ownership.is_shared(path):
                 continue
             old = present.paths.get(path)
+            copied = private.get(new.content) if new.kind == "file" and self._has_text(path) else None
             if old and old.kind == new.kind:
                 paths[path] = self._in_place_of(old, new)
-            elif new.kind == "file" and (moved := private.get(new.content)) and self._has_text(path):
+            elif new.kind == "file" and (moved := copied or namesakes.get(Path(path).name)):
                 paths[path] = self._in_place_of(moved, new)
             elif new.kind == "file" and path in self._references.secret:
                 paths[path] = replace(new, mode=new.mode & _OWNER_ONLY)
             else:
                 paths[path] = new
         return Tree(paths, tuple(sorted(ownership.shared_folders)), tuple(sorted(ownership.own_files)))
+
+    def _missing_private_files(self, present: Mapping[str, Entry]) -> Iterator[tuple[str, Entry]]:
+        """Yield a host's private files that the checkout lacks, and so may have under another path.
+
+        A file is also private if its directory is, and then gets that directory's owner and limits.
+        """
+        for path, file in present.items():
+            missing = (present[one] for one in lineage(path) if one in present and one not in self._paths)
+            if file.kind == "file" and (hiding := next(filter(_is_private, missing), None)):
+                yield (
+                    path,
+                    replace(file, mode=file.mode & hiding.mode, owner=hiding.owner, group=hiding.group),
+                )
 
     def _has_text(self, path: str) -> bool:
         """All empty files have the same contents, without being copies of each other."""
