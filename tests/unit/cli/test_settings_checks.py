@@ -92,6 +92,13 @@ def test_pinning_under_a_narrow_affinity_is_reported(check, script, pins, proces
     assert [one["code"] for one in problems] == ["pinning.few-cpus"] * (warns and os.cpu_count() > 1)
 
 
+def test_a_ca_file_that_is_missing_or_has_no_certificate_is_reported(check, tmp_path):
+    (tmp_path / "empty").touch()
+    for name in ("missing", "empty"):
+        problems = check(f'[fetch]\nca_file = "{tmp_path / name}"\n')
+        assert [(one["key"], one["code"]) for one in problems] == [("fetch.ca_file", "tls.bad-ca-file")]
+
+
 def test_a_missing_user_is_reported_once(check, script):
     apptainer = '[targets.sif]\nmachine_model = "apptainer"\nroot_image = "docker://debian:12"\n'
     problems = check(process(script).replace("nobody", "no-such-user") + apptainer, None)

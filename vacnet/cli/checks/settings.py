@@ -51,6 +51,7 @@ from vacnet.drivers.process import prepare
 from vacnet.fetch import http, image_checks
 from vacnet.fetch.commands import NO_SHELL, why_not_runnable
 from vacnet.fetch.credentials import CredentialSource
+from vacnet.fetch.fetcher import tls_context
 from vacnet.fetch.http import read_file
 from vacnet.fetch.image_checks import inspect_image
 from vacnet.fetch.user_data import is_local, local_path, read_local
@@ -144,6 +145,14 @@ def _advertised_address(settings: Settings) -> Iterator[FileProblem]:
         yield at_setting(
             settings, "space.advertise", problem.about(f"other hosts cannot use the address {host}")
         )
+
+
+def _check_ca_file(settings: Settings) -> Iterator[FileProblem]:
+    try:
+        if settings.fetch.ca_file:
+            tls_context(settings.fetch.ca_file)
+    except UnavailableError as error:
+        yield at_setting(settings, "fetch.ca_file", error.problem)
 
 
 def _check_accounting(settings: Settings) -> Iterator[FileProblem]:
@@ -446,6 +455,7 @@ _CHECKS: _Checks = (
     _machine_names,
     _advertised_address,
     _check_accounting,
+    _check_ca_file,
     check_reserve,
     check_shares,
     check_schedulers,
