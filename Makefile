@@ -25,6 +25,8 @@ RESUME ?=
 # Tests also wait, so two workers would leave two cores partly idle. Each worker takes seconds to start.
 test test-clock: WORKERS ?= 3
 test-medium: WORKERS ?= 4
+# make wording TESTS=tests/integration/queues
+wording: TESTS = tests/unit
 # make test-clock CLOCK_TESTS=tests/unit/cli; simulations have a calendar of their own
 CLOCK_TESTS ?= tests/unit tests/fuzz
 # make test-newcomer CONDA_PYTHON=python=3.14; "python" is conda-forge's newest, and empty means Debian's
@@ -84,8 +86,7 @@ test-newcomer: ## the README's first commands, on a new Debian without engines, 
 
 wording: ## record what vacnet says in tests/wording/ again; read the difference before you commit it
 	@tools/bootstrap dev
-	rm -f tests/wording/*.txt
-	RECORD_WORDING=1 $(PYTHON_BIN) -m pytest -q -n 2 -m "not slow" tests/unit
+	RECORD_WORDING=1 $(PYTHON_BIN) -m pytest -q -n 2 -m "not slow" $(TESTS)
 
 fuzz: ## ten minutes of storms, then 200,000 bad datagrams in each frame; STORMS="--seconds S", FUZZ="--inputs N --seed X"
 	@tools/bootstrap dev

@@ -2,6 +2,7 @@
 
 import ast
 import io
+import re
 import subprocess
 import tokenize
 from graphlib import CycleError, TopologicalSorter
@@ -139,3 +140,14 @@ def test_no_address_of_a_package_registry_stands_in_the_tree():
 
 def test_the_readme_says_how_to_try_and_how_to_test():
     assert first_commands((ROOT / "README.md").read_text()) == ["make demo", "make test"]
+
+
+def test_no_wording_is_recorded_for_a_test_that_is_gone():
+    tests = {
+        (path.stem, name)
+        for path in (ROOT / "tests").rglob("test_*.py")
+        for name in re.findall(r"def (test_\w+)", path.read_text())
+    }
+    for path in (ROOT / "tests/wording").glob("*.txt"):
+        recorded = set(re.findall(r"^=== (test_\w+): (test_\w+)", path.read_text(), re.MULTILINE))
+        assert recorded - tests == set(), f"delete these entries from {path.name}"
