@@ -136,6 +136,17 @@ groups:
             shows what each worker does. If workers are stuck or fail worker_health_command, vacnet replaces
             them by itself, so the cause is probably one that new workers have too, such as a database that is
             down. It does not replace workers that are blocked or silent, or fail their image's HEALTHCHECK.
+      - alert: VacnetJobsFail
+        expr: vacnet_problems{about="jobs"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            all recent jobs of a target have failed on {{ $labels.instance }}
+          runbook: >-
+            `vacnet health` on {{ $labels.instance }} names the target, and `vacnet logs NAME --space` shows
+            the output of its workers.
       - alert: VacnetRolloutStopped
         expr: vacnet_problems{about="rollout"} > 0
         for: 15m

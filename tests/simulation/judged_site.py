@@ -91,7 +91,9 @@ class JudgedSite(Site):
             return None
         if not self.counts_jobs:  # as with Sidekiq
             return replace(report, done=None, results=None)
-        return replace(report, results=Results(report.done - failed, failed) if self.shows_results else None)
+        if not self.shows_results:
+            return replace(report, results=None)
+        return replace(report, failed=failed, results=Results(report.done - failed, failed))
 
     def roll_out(self, revision, seconds=3600, **options):
         """Return after how long `--wait` would end, as a success or a failure; infinity if it would not."""

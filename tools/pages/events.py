@@ -158,6 +158,8 @@ WORDS: Mapping[str, str] = {
     "keys.good": "The problems with the key file are fixed.",
     "workers.bad": "A long-running worker is stuck, blocked, silent or unhealthy.",
     "workers.good": "The warning about such workers has ended.",
+    "jobs.bad": "All of a target's recent jobs have failed.",
+    "jobs.good": "The warning about failed jobs has ended.",
     "leaving.bad": "A worker is still running long after it was asked to exit.",
     "leaving.good": "No worker is late to exit any more.",
     "stop-signal.bad": "A target's workers have no handler for their stop signal.",

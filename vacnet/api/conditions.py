@@ -50,6 +50,7 @@ class Topic(enum.StrEnum):
     QUEUES = "queues"
     UNTAKEN = "untaken"
     WORKERS = "workers"
+    JOBS = "jobs"
     LEAVING = "leaving"
     STOP_SIGNAL = "stop-signal"
     OOM_KILLS = "oom-kills"
@@ -161,6 +162,8 @@ LEAVING_SECONDS, IDLE_LEAVING_SECONDS = 3600.0, 120.0
 """How long a worker may take to leave, and how long if its queue says that no job runs."""
 REPLACED_SHOWN_SECONDS = 600.0
 """How long it is shown that a faulty worker was replaced: longer than between two checks of a monitor."""
+FAILED_JOBS_MIN, FAILED_JOBS_SHOWN_SECONDS = 10, 3600.0
+"""How many jobs must fail in a row, and how long that is shown if no job follows."""
 UNHANDLED_SIGNAL_SECONDS, OUTDATED_SIGNAL_SECONDS = 86_400.0, 300.0
 """How long a missing handler is shown, and how long if the target has changed. It does not mend itself."""
 MEMORY_KILL_SECONDS = 3600.0
@@ -281,6 +284,12 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         Status.WARNING,
         "a long-running worker is stuck, blocked, silent or unhealthy; after one was replaced, the warning "
         f"stays for {duration_in_words(REPLACED_SHOWN_SECONDS)}",
+    ),
+    Topic.JOBS: ConditionKind(
+        Status.WARNING,
+        f"at least {count_in_words(FAILED_JOBS_MIN)} RQ or Sidekiq jobs have failed in a row, and none has "
+        "succeeded for a minute; the warning ends when a job succeeds, when the target is deployed again, "
+        f"or {duration_in_words(FAILED_JOBS_SHOWN_SECONDS)} after the last failure",
     ),
     Topic.LEAVING: ConditionKind(
         Status.WARNING,

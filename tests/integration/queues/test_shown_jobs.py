@@ -75,6 +75,23 @@ def test_states_and_counts_agree_beside_a_foreign_worker_and_after_the_poller_is
     assert set(Counter(app.started()).values()) == {1}
 
 
+@pytest.mark.parametrize("kind", [one for one in REPORTING if one.values[0] != "celery"])
+def test_health_warns_while_all_jobs_fail(site, kind):
+    def is_warned_of(factory):
+        return "jobs" in {one.name for one in factory.space().troubles}
+
+    app = Application(site, kind, Redis(site).url)
+    shop = Shop(site, app, "min_machines_running = 1\nmax_machines_running = 1")
+    shop.start(1, "[factory]\noverload_per_processor = 100")
+    shop.wait_for_ends(app.submit(0.1))
+    all_show(shop, "a job is counted", lambda one: (jobs := target(one).jobs) and jobs.done_per_minute)
+    for _ in range(SHORT_JOBS):
+        app.submit("not a number")
+    all_show(shop, "health warns", is_warned_of)
+    shop.wait_for_ends(app.submit(0.1))
+    all_show(shop, "the warning has ended", lambda one: not is_warned_of(one))
+
+
 def shows_rate(factory, app):
     jobs = target(factory).jobs
     return jobs and not jobs.is_partial and 0 < ended_in_last_minute(app) == jobs.done_per_minute

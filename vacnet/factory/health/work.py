@@ -33,6 +33,7 @@ from vacnet.problems import Problem
 from vacnet.quantities import duration_in_words, plural
 from vacnet.record.rows import MachineRecord, RecordError
 from vacnet.record.store import Record
+from vacnet.view.failing_jobs import FailingJobs
 from vacnet.view.long_running import IgnoredRequests, queues_that_stand_still
 from vacnet.view.starving import TOLD_ANYWHERE, MissingWorkers
 from vacnet.view.waiting import WaitingJobs
@@ -85,6 +86,7 @@ class WorkWatch:
         """When each machine was first seen in its state, by id and state."""
         self._useless = UselessTargets()
         self._jobs = WaitingJobs()
+        self._failing_jobs = FailingJobs()
         self._missing = MissingWorkers()
         self._requests = IgnoredRequests()
         self._differ_since = math.inf
@@ -133,6 +135,7 @@ class WorkWatch:
         )
         names = {one.uuid: one.name for one in self._machines()}
         self._warnings.replace(Topic.WORKERS, faulty_workers(agent, names, now))
+        self._warnings.replace(Topic.JOBS, self._failing_jobs.find(agent, now))
         self._warnings.replace(Topic.LEAVING, self._requests.find(agent, now, names))
         self._warnings.replace(Topic.WAITING, self._jobs.beside_room(agent, now))
         told = (problem for topic in TOLD_ANYWHERE for problem in self._warnings.about(topic))
