@@ -11,6 +11,7 @@ from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
+import yaml
 from docker import APIClient
 
 from tests.engines.compose import as_plugin
@@ -19,6 +20,7 @@ from tests.engines.workers import WORKERS
 from tests.integration.pages.blocks import ROOT, Block, blocks_of
 from tests.integration.pages.site_of_page import PageSite
 from tests.integration.queues import celery_image
+from tests.integration.queues.celery_image import HOST_ADDRESS
 from tests.integration.queues.conftest import own_network, site
 from tools.engine import BUSYBOX
 
@@ -30,7 +32,8 @@ pytestmark = [
 ]
 
 SHOP = Path(__file__).with_name("shop")
-IMPORT, *LATER = blocks_of(ROOT / "docs/getting-started/compose.md")
+PAGE = ROOT / "docs/getting-started/compose.md"
+IMPORT, *LATER = blocks_of(PAGE)
 
 
 def build_image(engine, folder):
@@ -96,7 +99,7 @@ def host(site):
     host = PageSite(site.directory / "shop", address="", docker=engine)
     site.cleanup.callback(host.down)
     as_plugin(host.home)
-    host.words["docker compose"] = f"docker --host {engine} compose"
+    host.words |= {f"docker {word}": f"docker --host {engine} {word}" for word in ("compose", "ps")}
     shutil.copy(SHOP / "compose.yaml", host.home)
     (host.home / ".env").write_text("REDIS_PASSWORD='made-up$ecret'\n")
     host.do(Block("vacnet config init --space vac.example.org && systemctl enable --now vacnet"))
@@ -138,3 +141,44 @@ def test_the_import_and_three_edited_lines_hand_over_the_worker_and_each_job_end
     ours = {worker for worker in workers() if "page" in worker}
     assert len(ours) > 1, "the queue has started more workers"
     assert ours <= set(left["checked"])
+
+
+def for_more_hosts(language):
+    """Return the page's example in this language, with the address of the test's host."""
+    section = PAGE.read_text().partition("## Add more hosts")[2]
+    return section.partition(f"```{language}\n")[2].partition("```")[0].replace("10.0.0.1", HOST_ADDRESS)
+
+
+def test_with_the_example_for_more_hosts_a_worker_runs_outside_the_compose_network(site, host):
+    project, target = host.home / "compose.yaml", host.etc / "conf.d/worker.toml"
+    (host.home / ".env").write_text("REDIS_PASSWORD=madeUp1\n")
+    host.do(Block("docker compose up --detach"))
+    host.do(IMPORT)
+    for block in LATER:
+        host.do(block)
+
+    compose = yaml.safe_load(project.read_text())
+    services = compose["services"]
+    del services["worker"]
+    services["redis"] |= {"entrypoint": [], **yaml.safe_load(for_more_hosts("yaml"))["redis"]}
+    services["db"]["ports"] = [f"{HOST_ADDRESS}:5432:5432"]
+    project.write_text(yaml.safe_dump(compose))
+    host.do(Block("docker compose up -d"))
+    variables = target.with_suffix(".env")
+    edit(variables, "@db/", f"@{HOST_ADDRESS}/")
+    old = "BROKER_URL='redis://:madeUp1@redis:6379/0'\n"
+    edit(variables, old, for_more_hosts("ini").replace("PASSWORD", "madeUp1"))
+    edit(target, "# jobs_per_processor = ", "jobs_per_processor = ")
+    queue = for_more_hosts("toml").replace("mail", "orders")
+    text, found = re.subn(r"^network = .*\n", lambda _: queue, target.read_text(), flags=re.MULTILINE)
+    assert found == 1
+    target.write_text(text)
+
+    host.do(Block("vacnet config check"))
+    host.do(Block("vacnet why worker", until="polled"))
+    networks = "docker ps --filter label=vacnet.target=worker --format '{{.Networks}}'"
+    host.do(Block(networks, until=r"\A(bridge\n)+\Z"))
+    site.wait(is_up, "the web service answers")
+    ask(1)
+    site.wait(lambda: ask()["done"], "the job has ended")
+    assert [(job, worker[:5]) for job, worker, _ in ask()["done"]] == [("1", "page-")]
