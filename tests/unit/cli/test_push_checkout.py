@@ -168,6 +168,33 @@ def test_a_file_stays_private_if_it_is_moved_and_edited_or_its_directory_is_rena
     assert [modes(site, f"files/app/{one}") for one in paths] == [{0o640}, {0o640}, {0o600}, {0o644}]
 
 
+@pytest.mark.parametrize(
+    ("directory", "destination", "expected"),
+    [(0o700, "moved", 0o600), (0o700, "keys/deeper/moved", 0o644), (0o711, "moved", 0o644)],
+)
+def test_a_moved_file_is_hidden_as_the_directory_that_it_leaves_hid_it(
+    site, checkout, directory, destination, expected
+):
+    write(site.hosts[0] / "files/app/keys/key", "1\n")
+    (site.hosts[0] / "files/app/keys").chmod(directory)
+    assert site.push() == {}
+    write(checkout / "files/app/keys/other", "2\n")
+    write(checkout / "files/app" / destination, "1\n")
+    assert site.push("--from", checkout) == {}
+    assert modes(site, f"files/app/{destination}") == {expected}
+
+
+def test_a_new_file_takes_nothing_from_a_namesake_that_stays_or_from_one_of_several(site, checkout):
+    write(site.hosts[0] / "files/one/token", "1\n", 0o640)
+    write(site.hosts[0] / "files/two/token", "2\n", 0o660)
+    push_secret(site)
+    write(checkout / "conf.d/more.toml", USES_VARIABLES)
+    write(checkout / "files/web/app.env", "3\n")
+    write(checkout / "files/web/token", "4\n")
+    assert site.push("--from", checkout) == {}
+    assert [modes(site, f"files/web/{one}") for one in ("app.env", "token")] == [{0o644}, {0o600}]
+
+
 @pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
 def test_a_strict_umask_hides_only_what_is_not_in_git(site, checkout):
     write(checkout / "files/app/lib/new.py", "pass\n")

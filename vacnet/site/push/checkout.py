@@ -26,10 +26,11 @@ from vacnet.site.push.contents import Contents
 from vacnet.site.push.far.compare import SETTINGS_FILE
 from vacnet.site.push.far.entries import can_share, check_tree
 from vacnet.site.push.far.messages import Entry, Tree
+from vacnet.site.push.moved_files import OWNER_ONLY, MovedFiles, is_private
 from vacnet.site.push.references import find_references, inside
 
 GIT_SECONDS = 60
-_OWNER_ONLY, _READ, _EXECUTE = 0o700, 0o444, 0o111
+_READ, _EXECUTE = 0o444, 0o111
 
 
 class Checkout:
@@ -65,7 +66,7 @@ class Checkout:
         is_directory = stat.S_ISDIR(status.st_mode)
         mode = 0o755 if is_directory or status.st_mode & stat.S_IXUSR else 0o644
         if not status.st_mode & stat.S_IROTH and path not in self._tracked:
-            mode &= _OWNER_ONLY
+            mode &= OWNER_ONLY
         if is_directory:
             return Entry("directory", mode, "", "")
         return Entry("file", mode, "", "", contents.add_file(self._directory / path))
@@ -81,50 +82,31 @@ class Checkout:
 
     def tree(self, present: Tree) -> Tree:
         """Return the directory's files, with the owners and permissions that they have on a host."""
-        files = (entry for entry in present.paths.values() if entry.kind == "file")
-        missing = dict(self._missing_private_files(present.paths))
-        private = {entry.content: entry for entry in (*missing.values(), *files) if _is_private(entry)}
-        namesakes = {Path(path).name: entry for path, entry in missing.items()}
+        kept = self.needed_from(present.paths, Tree(self._paths))
+        moved = MovedFiles(present.paths, present.paths.keys() - self._paths.keys() - kept.keys())
         ownership = replace(self._ownership, own_files=self._ownership.own_files.union(present.own_files))
         paths = {}
         for path, new in self._paths.items():
             if not ownership.is_shared(path):
                 continue
             old = present.paths.get(path)
-            copied = private.get(new.content) if new.kind == "file" and self._has_text(path) else None
             if old and old.kind == new.kind:
                 paths[path] = self._in_place_of(old, new)
-            elif new.kind == "file" and (moved := copied or namesakes.get(Path(path).name)):
-                paths[path] = self._in_place_of(moved, new)
-            elif new.kind == "file" and path in self._references.secret:
-                paths[path] = replace(new, mode=new.mode & _OWNER_ONLY)
             else:
-                paths[path] = new
+                paths[path] = self._new_file(path, new, moved) if new.kind == "file" else new
         return Tree(paths, tuple(sorted(ownership.shared_folders)), tuple(sorted(ownership.own_files)))
 
-    def _missing_private_files(self, present: Mapping[str, Entry]) -> Iterator[tuple[str, Entry]]:
-        """Yield a host's private files that the checkout lacks, and so may have under another path.
-
-        A file is also private if its directory is, and then gets that directory's owner and limits.
-        """
-        for path, file in present.items():
-            missing = (present[one] for one in lineage(path) if one in present and one not in self._paths)
-            if file.kind == "file" and (hiding := next(filter(_is_private, missing), None)):
-                yield (
-                    path,
-                    replace(file, mode=file.mode & hiding.mode, owner=hiding.owner, group=hiding.group),
-                )
-
-    def _has_text(self, path: str) -> bool:
-        """All empty files have the same contents, without being copies of each other."""
-        return bool((self._directory / path).stat().st_size)
+    def _new_file(self, path: str, new: Entry, moved: MovedFiles) -> Entry:
+        if origin := moved.private_origin(path, new, is_empty=not (self._directory / path).stat().st_size):
+            return self._in_place_of(origin, new)
+        return replace(new, mode=new.mode & OWNER_ONLY) if path in self._references.secret else new
 
     def _in_place_of(self, old: Entry, new: Entry) -> Entry:
         mode = old.mode
         if new.kind == "file" and (mode ^ new.mode) & stat.S_IXUSR:
             mode = mode | (mode & _READ) >> 2 if new.mode & stat.S_IXUSR else mode & ~_EXECUTE
-        if _is_private(new) and not _is_private(old) and not self._hides_all:
-            mode &= _OWNER_ONLY
+        if is_private(new) and not is_private(old) and not self._hides_all:
+            mode &= OWNER_ONLY
         return replace(old, mode=mode, content=new.content)
 
     def needed_from(
@@ -156,10 +138,6 @@ class Checkout:
         for path, entry in paths.items():
             if entry.kind == "link":
                 yield inside(self._config, f"{self._config}/{path.rpartition('/')[0]}", entry.content)
-
-
-def _is_private(entry: Entry) -> bool:
-    return not entry.mode & stat.S_IROTH
 
 
 def _parse(file: Path) -> dict[str, object]:
