@@ -324,9 +324,9 @@ def tls_context(ca_file: str) -> ssl.SSLContext:
         UnavailableError: the file cannot be used.
     """
     context = _host_tls_context()
-    kind = "capath" if is_dir(Path(ca_file)) else "cafile"
     try:
         if ca_file:
+            kind = "capath" if is_dir(Path(ca_file)) else "cafile"
             context.load_verify_locations(**{kind: ca_file})
     except OSError as error:
         why = "it contains no PEM certificate" if isinstance(error, ssl.SSLError) else error.strerror
