@@ -287,9 +287,10 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     ),
     Topic.JOBS: ConditionKind(
         Status.WARNING,
-        f"at least {count_in_words(FAILED_JOBS_MIN)} RQ or Sidekiq jobs have failed in a row, and none has "
-        "succeeded for a minute; the warning ends when a job succeeds, when the target is deployed again, "
-        f"or {duration_in_words(FAILED_JOBS_SHOWN_SECONDS)} after the last failure",
+        f"at least {count_in_words(FAILED_JOBS_MIN)} jobs in a row have failed, including retries, in this "
+        "host's RQ workers or in a target's Sidekiq queues. The warning begins a minute after the first "
+        "failure. It ends when a job succeeds, when the target is deployed again, or "
+        f"{duration_in_words(FAILED_JOBS_SHOWN_SECONDS)} after the last failure",
     ),
     Topic.LEAVING: ConditionKind(
         Status.WARNING,

@@ -113,7 +113,10 @@ def answer(
         ("Rollout", proof["Rollout"]),
         ("Space", [f"{_machines(why.has)}{_able_factories(why.has)}"]),
         ("Hosts", _on_some_hosts(why.target, space)),
-        ("Warning", [*_warnings(why.target, space, Topic.STOP_SIGNAL, Topic.OOM_KILLS), *bad_polls]),
+        (
+            "Warning",
+            [*_warnings(why.target, space, Topic.STOP_SIGNAL, Topic.OOM_KILLS, Topic.JOBS), *bad_polls],
+        ),
         ("Do", [*remedies, *([] if bad_polls else _queue_remedy(why)), *_rollout_remedy(why)]),
         ("More", [f"`vacnet why {why.target}{there} --full` shows every number"]),
     ]

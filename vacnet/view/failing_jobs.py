@@ -41,7 +41,9 @@ class FailingJobs:
         self._streaks = {name: self._follow(one, now) for name, one in targets if one.offered}
         for name, streak in self._streaks.items():
             if streak.failures >= FAILED_JOBS_MIN and now >= streak.first_at + MINUTE:
-                text = f"the last {FAILED_JOBS_MIN} or more jobs of {name} have all failed"
+                is_own = agent.scheduler.targets[name].watch.of_workers.failed_total is not None
+                where = " on this host" if is_own else ""
+                text = f"the last {FAILED_JOBS_MIN} or more jobs of {name}{where} have all failed"
                 remedy = f"find the cause with `vacnet logs {name} --space`"
                 yield TargetProblem("jobs.failing", text, remedy, target=name)
 
