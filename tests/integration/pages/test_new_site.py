@@ -180,7 +180,7 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
         "vac02-01": machine,
         "machines NAME": f"machines {machine}",
         "wn02": "vac01.example.org",
-        "logs airflow": "logs shop",
+        "logs train": "logs shop",
         "why worker": "why shop",
         "python manage.py migrate": "true",
     }
