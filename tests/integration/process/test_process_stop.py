@@ -83,9 +83,10 @@ async def test_after_a_cancelled_stop_a_machine_ends_with_its_payload_again(site
 
 
 async def test_after_a_cancelled_stop_a_machine_without_its_shell_ends_with_its_worker(site):
-    word = token()
+    word, shell = token(), token()
     deaf = daemon(word, "trap '' TERM")
-    spec, stop = await asked(site, f"{deaf}; {WRAPPER}", [word])
+    spec, stop = await asked(site, f"{deaf}; exec sh -c '{WRAPPER}' {shell}", [word, shell])
+    await until(lambda: not with_argument(shell), "the shell has ended")
     await cancel(site, spec, stop)
     await finish(site, spec)
     assert with_argument(word) == []
