@@ -15,10 +15,10 @@ from vacnet.console.bars import Inks
 from vacnet.console.dashboard.listing import Listing
 from vacnet.console.model import Column, Row
 
-NOW_WIDTH, NOW_WIDTH_MIN = 27, 18
+NOW_WIDTH, NOW_WIDTH_MIN = len("running, short of processors"), 18
 WAITING_WIDTH = len("999 for 59m59s")
 NAME_WIDTH_MIN, BAR_WIDTH_MAX, STRIP_WIDTH_MIN = 6, 40, 6
-BAR_TITLES = ("processors (due: by its share)", "(due: by share)")
+BAR_TITLES = ("processors (due: by its share)", "(due: by share)", "(by share)")
 STRIP_TITLES = (targets.SIGNS, "outcomes", "ends")
 COUNT = Column(key="count", title=targets.WAITING.short, right=True)
 """The waiting jobs without a time, beside the age of the oldest."""
