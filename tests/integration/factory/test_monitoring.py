@@ -236,6 +236,7 @@ _EXAMPLES: dict[str, tuple[dict[str, str], str]] = {
     "VacnetJobsDoNotStart": ({**_TWO_SPACES, 'vacnet_problems{instance="a",about="untaken"}': "1x500"}, "1h"),
     "VacnetJobsFail": ({'vacnet_problems{instance="a",about="jobs"}': "1x120"}, "1h"),
     "VacnetWorkersStuck": ({'vacnet_problems{instance="a",about="workers"}': "1x120"}, "1h"),
+    "VacnetRolloutStopped": ({'vacnet_problems{instance="a",about="rollout"}': "1x120"}, "1h"),
     "VacnetOutputNotSent": ({'vacnet_problems{instance="a",about="journal"}': "1x120"}, "1h"),
     "VacnetMachinesFail": (
         {
