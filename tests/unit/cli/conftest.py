@@ -87,6 +87,7 @@ def _caller(tmp_path: Path, before: Sequence[str] = ()) -> Command:
             env=_environment(tmp_path, socket, more),
             capture_output=True,
             encoding="utf-8",
+            timeout=30,
             check=False,
         )
         return Done(done.returncode, done.stdout, done.stderr)
