@@ -76,11 +76,11 @@ class Comparison(msgspec.Struct):
             self.failed_at = now
             if self._first_failure_at == math.inf:
                 self._first_failure_at, self._old_before_failure = now, self.total.old
-        if now < self.failed_at + ROUND_SECONDS:
-            self._old_begun_meanwhile = (self.total.old + old - self._old_before_failure).begun
         if not self._open.new_tried and now >= self._opened_at + ROUND_SECONDS:
             self._open, self._opened_at = Round(), now  # those of the old workers were too early
         self.total = Round(self.total.new + new, self.total.old + old)
+        if now < self.failed_at + ROUND_SECONDS:
+            self._old_begun_meanwhile = (self.total.old - self._old_before_failure).begun
         self._open = Round(self._open.new + new, self._open.old + old)
         self._opened_at = min(self._opened_at, now)
         if self._open.has_both and now >= self._opened_at + ROUND_SECONDS:
