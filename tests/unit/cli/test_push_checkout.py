@@ -1,6 +1,7 @@
 """`vacnet config push --from`: what comes from the checkout, and what from the hosts."""
 
 import os
+import re
 import shutil
 import stat
 import subprocess
@@ -193,6 +194,28 @@ def test_a_new_file_takes_nothing_from_a_namesake_that_stays_or_from_one_of_seve
     write(checkout / "files/web/token", "4\n")
     assert site.push("--from", checkout) == {}
     assert [modes(site, f"files/web/{one}") for one in ("app.env", "token")] == [{0o644}, {0o600}]
+
+
+@pytest.mark.parametrize(("file", "directory"), [(0o600, 0o755), (0o644, 0o700)])
+def test_the_plan_warns_that_a_renamed_and_edited_secret_would_be_readable(site, checkout, file, directory):
+    write(site.hosts[0] / "files/app/keys/token", "1\n", file)
+    (site.hosts[0] / "files/app/keys").chmod(directory)
+    assert site.push() == {}
+    write(renamed := checkout / "files/app/api-token", "2\n")
+    warning = site.run("--from", checkout, "--dry-run").stdout.partition("Warning")[2]
+    assert re.findall(r"files/app/[\w/-]+", warning) == ["files/app/keys/token", "files/app/api-token"]
+    renamed.chmod(0o600)
+    assert "Warning" not in site.run("--from", checkout, "--dry-run").stdout
+
+
+@pytest.mark.parametrize(("path", "text"), [("renamed", "PASSWORD=1\n"), ("keys/token", "PASSWORD=2\n")])
+def test_the_plan_does_not_warn_about_a_secret_that_it_recognizes(site, checkout, path, text):
+    push_secret(site, "files/app/token")
+    write(checkout / "files/app" / path, text)
+    write(checkout / "files/app/public", "1\n")
+    plan = site.run("--from", checkout, "--dry-run").stdout
+    assert "files/app/public" in plan
+    assert "Warning" not in plan
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")

@@ -22,6 +22,7 @@ from vacnet.site.push.contents import Contents
 from vacnet.site.push.destination import Destination
 from vacnet.site.push.far.compare import SETTINGS_FILE
 from vacnet.site.push.far.messages import CANNOT_START, Entry, digest_of
+from vacnet.site.push.moved_files import possibly_exposed
 from vacnet.site.push.plan import Goal, Plan, describe, last_good
 from vacnet.site.push.steps import keeps_old
 
@@ -121,6 +122,8 @@ def plan_lines(plan: Plan, contents: Contents) -> Iterator[str]:
     for group in _groups(changing, lambda host: digest_of((host.survey.differing, host.survey.edited))):
         yield f"{names_of(group)}:"
         yield from (f"  {line}" for line in _file_lines(plan, group[0], contents))
+        if plan.goal is Goal.PUSH and not plan.is_own_source:
+            yield from (f"  {line}" for line in _exposure_lines(plan, group[0]))
     with_more = (host for host in plan.others if host.is_compared and host.survey.unshared)
     for group in _groups(with_more, lambda host: host.survey.unshared):
         yield (
@@ -149,6 +152,14 @@ def _file_lines(plan: Plan, host: Destination, contents: Contents) -> Iterator[s
             yield from (f"         {line}" for line in _setting_lines(path, host, new, contents))
         if len(paths) > LINES_MAX:
             yield f"{change:<6} {len(paths) - LINES_MAX} more, which --json lists"
+
+
+def _exposure_lines(plan: Plan, host: Destination) -> Iterator[str]:
+    lost, readable = possibly_exposed(host.survey.differing, plan.tree.paths)
+    if lost:
+        yield f"Warning: this removes private files ({summarize_names(lost)}),"
+        yield f"and adds files that all users can read ({summarize_names(readable)})."
+        yield "If one is a renamed private file, run `chmod 600` on it in the checkout and push again."
 
 
 def _attributes(old: Entry | None, new: Entry | None) -> Iterator[str]:

@@ -19,6 +19,33 @@ def is_private(entry: Entry) -> bool:
     return not entry.mode & stat.S_IROTH
 
 
+def possibly_exposed(
+    differing: Mapping[str, Entry | None], wanted: Mapping[str, Entry]
+) -> tuple[list[str], list[str]]:
+    """Return the private files that a push removes without a trace, and the readable files that it adds.
+
+    A file that was both renamed and edited cannot be recognized, so it would be in both lists.
+    """
+    added = {path: wanted[path] for path, old in differing.items() if old is None and path in wanted}
+    readable = [path for path, new in added.items() if new.kind == "file" and not _is_hidden(path, wanted)]
+    contents = {entry.content for entry in wanted.values()}
+    names = {PurePath(path).name for path in added}
+    removed = {path: old for path, old in differing.items() if old and path not in wanted}
+    everything = {**wanted, **removed}
+    lost = [
+        path
+        for path, old in removed.items()
+        if old.kind == "file" and _is_hidden(path, everything)
+        if old.content not in contents and PurePath(path).name not in names
+    ]
+    return (lost, readable) if lost and readable else ([], [])
+
+
+def _is_hidden(file: str, paths: Mapping[str, Entry]) -> bool:
+    folders = (paths[one] for one in lineage(file) if one in paths and paths[one].kind == "directory")
+    return is_private(paths[file]) or any(not folder.mode & stat.S_IXOTH for folder in folders)
+
+
 class MovedFiles:
     """Recognizes a file by its contents, or by its name if the push removes it from its old place."""
 
