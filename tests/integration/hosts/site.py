@@ -20,6 +20,7 @@ from pathlib import Path
 
 import psutil
 
+from tests.integration.hosts.site_cgroups import SiteCgroups
 from tests.releases import export
 from tools.waiting import until
 
@@ -38,6 +39,7 @@ done
 mount -t tmpfs -o mode=755 tmpfs /run
 mount --bind $HERE/lib /var/lib
 mount --bind $SITE/srv /srv
+[ -z "$CGROUP" ] || mount --bind $CGROUP ${CGROUP%/*}
 hostname $NAME
 ip link set lo up
 mkdir /run/sshd
@@ -124,8 +126,9 @@ class Host:
         """Start the host, also after `power_off`. Its factories are not started."""
         site = self._site
         variables = {"HERE": self.directory, "SITE": site.directory, "NAME": self.name, "HOME": HOME}
+        variables["CGROUP"] = site.cgroups.version_2
         spaces = ("--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc")
-        holder = site.start(("unshare", *spaces, "sh", "-ec", BOOT), variables)
+        holder = site.start((*site.cgroups.enter, "unshare", *spaces, "sh", "-ec", BOOT), variables)
         until(lambda: bool(psutil.Process(holder).children()), SECONDS, f"{self.name} begins")
         self._pid = psutil.Process(holder).children()[0].pid
         until(self.path("/run/booted").exists, SECONDS, f"{self.name} has booted")
@@ -192,7 +195,8 @@ class Host:
         spaces = ("--net", "--mount", "--uts", "--pid")
         path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         environment = ("env", "-u", "VACNET_SOCKET", path, f"HOME={HOME}")
-        return ("nsenter", "--target", str(self._pid), *spaces, *environment, *words)
+        nsenter = ("nsenter", "--target", str(self._pid), *spaces)
+        return (*self._site.cgroups.enter, *nsenter, *environment, *words)
 
     def run(self, *words: str) -> subprocess.CompletedProcess[str]:
         command = self.command(*words)
@@ -240,10 +244,12 @@ class Site(ExitStack):
         self.directory = directory
         self.hosts = [Host(self, number) for number in range(1, count + 1)]
         self.key, self._switch = "", 0
+        self.cgroups = SiteCgroups(directory.name)
 
     def boot(self) -> None:
         """Start the hosts, and write the settings of their factories."""
         directory = self.directory
+        self.enter_context(self.cgroups.made())
         (directory / "srv").mkdir(mode=0o755)
         for name in ("host_key", "admin"):
             subprocess.run(
