@@ -244,11 +244,12 @@ async def test_the_servers_rules_decide_on_tls_and_client_certificates(site, ask
     server = with_jobs(site)
     server.admit("hostnossl all all 127.0.0.1/32 md5")
     server.offer_tls()
-    assert await ask(server.url).count() == COUNT
+    queue = ask(server.url)
+    assert await queue.count() == COUNT
     assert await ask(f"{server.url}?sslmode=require").failure() == "queue.forbidden"
     server.admit("hostssl all all 127.0.0.1/32 md5 clientcert=verify-ca")
     certificate, key = server.offer_tls()
-    assert await ask(server.url).failure() == "queue.forbidden"
+    assert await queue.failure() == "queue.forbidden"
     assert await ask(f"{server.url}?sslcert={certificate}&sslkey={key}").count() == COUNT
 
 
