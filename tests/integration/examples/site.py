@@ -106,10 +106,10 @@ class Site:
         """Return the codes with which machines have ended, oldest first."""
         return [one.message[:3] for one in self.machines() if one.outcome]
 
-    def wait(self, condition: Callable[[], object], what: str) -> float:
+    def wait(self, condition: Callable[[], object], what: str, *, extra_seconds: float = 0) -> float:
         """Wait for a condition and return the seconds; a failure has the last words of the machines."""
         try:
-            return until(lambda: bool(condition()), PATIENCE_SECONDS, what)
+            return until(lambda: bool(condition()), PATIENCE_SECONDS + extra_seconds, what)
         except TimeoutError as error:
             for factory in self.factories:
                 error.add_note(factory.last_words())

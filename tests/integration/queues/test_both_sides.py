@@ -13,6 +13,7 @@ from tests.integration.queues.brokers import PASSWORD
 from tests.releases import RELEASES, start_from
 from tools.engine import import_tiny_image
 from tools.space import settings
+from vacnet.decide.rollout import LASTING_SECONDS
 
 pytestmark = [pytest.mark.slow, *map(pytest.mark.engine, ("redis", "workers", "docker", "curl"))]
 
@@ -63,8 +64,12 @@ def test_a_rollout_a_restart_and_a_drain_lose_no_job_on_either_side(site):
     site.wait(lambda: sides.rented.live() == 2, "the factory is back")
     sides.finish("a", "b")
     wait_for(sides, "end", "ab")
+    site.wait(
+        lambda: sum(bool(one.outcome) for one in site.machines()) >= 2,
+        "both old workers have left",
+        extra_seconds=LASTING_SECONDS,  # without jobs, the second one stays until a new worker is that old
+    )
     site.wait(lambda: first not in sides.cloud.servers, "the old server is gone")
-    site.wait(lambda: sum(bool(one.outcome) for one in site.machines()) >= 2, "both old workers have left")
     submit(sides.redis, "c", "d")
     wait_for(sides, "start", "cd")
     assert sides.redis.run("hmget", "version", *"abcd").split() == ["1", "1", "2", "2"]
