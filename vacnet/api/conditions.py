@@ -297,8 +297,8 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         (
             f"a worker is still running {duration_in_words(LEAVING_SECONDS)} after its stop signal (or after "
             f"`yield_seconds`, if that is longer), or after {duration_in_words(IDLE_LEAVING_SECONDS)} if no "
-            "job is running in it. Or a machine that has not written `job_started` is still running after "
-            "`yield_seconds`, although the queue is empty"
+            "job is running in it. Or an RQ worker keeps taking jobs after the signal. Or a machine that has "
+            "not written `job_started` is still running after `yield_seconds`, although the queue is empty"
         ),
     ),
     Topic.STOP_SIGNAL: ConditionKind(

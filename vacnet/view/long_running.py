@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
@@ -74,7 +74,9 @@ class IgnoredRequests:
         before, self._reported = self._reported, set()
         for name, target in targets.items():
             machines = target.local.unfinished()
-            if late := {
+            if problem := keeps_taking_jobs(machines, names or {}):
+                problems.append(problem)
+            elif late := {
                 one.uuid for one in machines if one.uuid in before or now >= self._late_at(target, one)
             }:
                 self._reported |= late
@@ -98,6 +100,19 @@ class IgnoredRequests:
         idle_since = max(machine.leave_by, self._idle_since.get(target.name, math.inf))
         longest = max(LEAVING_SECONDS, target.definition.yield_seconds)
         return min(idle_since + IDLE_LEAVING_SECONDS, machine.leave_by + longest)
+
+
+def keeps_taking_jobs(machines: Iterable[OwnMachine], names: Mapping[str, str]) -> TargetProblem | None:
+    """Return a warning about the first of these workers that has missed its stop signal."""
+    if (worker := next((one for one in machines if one.keeps_taking_jobs), None)) is None:
+        return None
+    name, target = names.get(worker.uuid, "NAME"), worker.definition.name
+    text = f"the worker {name} of {target} keeps taking jobs, although it was asked to leave"
+    remedy = (
+        f"kill it with `vacnet stop {name} --reason stuck`, which may interrupt a job; if this happens to "
+        "every worker, check stop_signal, and that any script with a trap forwards the signal"
+    )
+    return TargetProblem("machines.not-leaving", text, remedy, target=target)
 
 
 def _how_to_end(machine: OwnMachine, name: str) -> str:

@@ -44,8 +44,8 @@ class FailingShop(Shop):
         until(has_happened, SECONDS, what)
         marker.unlink(missing_ok=True)
 
-    def restart(self, outage):
-        config = self.site.factories[0].config
+    def restart(self, outage=(0, 0), via=None):
+        config = (via or self.site.factories[0]).config
         words = (*COMMAND[:3], "target", "restart", "shop", "--wait", "--config", config)
         command = self.site.cleanup.enter_context(subprocess.Popen(words))
         self.site.cleanup.callback(command.kill)
@@ -119,3 +119,30 @@ def test_a_worker_of_rq_that_lingers_after_signing_off_is_made_to_exit(site):
     app.finish(job)
     site.wait(lambda: first.id not in {one.id for one in shop.workers()}, "it has left")
     assert (app.ended(), len(app.times("exit"))) == ([job], 1)
+
+
+MISSES_ITS_SIGNAL = """
+import record, redis, rq
+class Worker(rq.Worker):
+    def _shutdown(self):
+        "Between two jobs, RQ raises an exception here, which a library may swallow."
+Worker(["default"], connection=redis.Redis.from_url(record.URL)).work()
+"""
+
+
+@pytest.mark.engine("bwrap")
+def test_a_worker_of_rq_that_misses_its_signal_ends_the_wait_with_the_command_that_kills_it(site, capfd):
+    app = Application(site, "rq", Redis(site).url)
+    program = app.directory / "worker.py"
+    program.write_text(MISSES_ITS_SIGNAL)
+    app.command = [app.command[0].removesuffix("rq") + "python", program.name]
+    shop = FailingShop(site, app, "max_machines_running = 1\ngrace_seconds = 1")
+    shop.start(1, "[factory]\noverload_per_processor = 100")
+    shop.work_until(app.ended, "a job ends")
+    (first,) = shop.workers()
+    program.write_text(MISSES_ITS_SIGNAL.replace("_shutdown", "unused"))
+    others = [one for one in site.factories if one.name != first.factory]
+    assert shop.restart(via=others[0]) == 1
+    assert f"vacnet stop {first.name} " in capfd.readouterr().err
+    site.stop(first)
+    shop.work_until(lambda: {one.id for one in shop.workers()} - {first.id}, "the rollout goes on")

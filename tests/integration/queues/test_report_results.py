@@ -109,12 +109,12 @@ async def test_events_are_read_only_during_a_rollout_and_count_once(site, report
     machine = host.start_without_sandbox()
     app.submit()
     assert ((await host.until(machine, done=1)).results, listeners(redis)) == (None, 0)
-    host.rollout.set_active(0.0, is_active=True)
+    host.rollout.is_judging = True
     await host.wait(lambda _: listeners(redis) and listeners(replica))
     app.submit(FAILS)
     await host.until(machine, done=2)
     assert (await host.until(machine)).results == Results(0, 1)
-    host.rollout.set_active(0.0, is_active=False)
+    host.rollout.is_judging = False
     await host.until(machine, results=None)
     await host.wait(lambda _: not listeners(redis))
 
@@ -124,7 +124,7 @@ async def test_the_start_of_the_first_new_worker_begins_the_reading(site, report
     redis = Redis(site)
     host = reporter(Application(site, "celery", redis.url))
     running = asyncio.create_task(host.reader.run())
-    host.rollout.set_active(0.0, is_active=True)
+    host.rollout.is_judging = True
     host.add_machine()
     host.reader.note_start()
     await eventually(lambda: listeners(redis), poll_seconds=0.1)
@@ -156,9 +156,9 @@ async def test_of_a_flood_of_events_the_first_are_counted_and_then_the_next_ones
         for nonsense in ("", "[]", success[:-9], success.replace(b"application/json", b"pickle")):
             client.publish(TASKS, nonsense)
         flood = 2 * BYTES_MAX // len(success)
-        client.eval(
-            "for _ = 1, ARGV[2] do redis.call('publish', KEYS[1], ARGV[1]) end", 1, TASKS, success, flood
-        )
+        numbered = """'{"number": ' .. n .. ', ' .. ARGV[1]"""  # equal messages would count once
+        script = f"for n = 1, ARGV[2] do redis.call('publish', KEYS[1], {numbered}) end"
+        client.eval(script, 1, TASKS, success[1:], flood)
     counted = (await host.wait(lambda news: news.reports[0].results.succeeded > 1)).reports[0].results
     assert flood / 4 < counted.succeeded < flood / 2
     await host.read()

@@ -58,6 +58,7 @@ class WorkerWatch(msgspec.Struct):
             if is_first and machine.created_at >= self.began_at:
                 machine.activity.start_seconds = now - (machine.started_at or now)
             machine.activity.read(_understood(reports.get(machine.uuid), machine), waiting, now)
+            machine.follow_leaving(now)
         self.is_readable = event.reports is not None
         local.invalidate_counts()
         space.mark_changed()

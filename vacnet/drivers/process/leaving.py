@@ -33,6 +33,8 @@ POLL_SECONDS = 0.1
 """How often to call `Leaving.advance`."""
 BOOT_SECONDS = 10.0
 """How long a process may take to set its handler."""
+AWAKE_SECONDS = 0.2
+"""How long a signal waits for its worker to sleep."""
 CLEAN_UP_SECONDS = 2.0
 """How long a script runs on after its worker has left. If it is still there then, it is probably a loop."""
 HANDLER_DUE = "handler_due"
@@ -123,6 +125,7 @@ class Leaving:
         is_unsure = worker.name == "node" and worker.inner_pid == 1
         if worker.catches and (worker.has_booted or not is_unsure):
             self._note(PERHAPS_FATAL if worker.is_shell and self._wraps_no_handler(worker) else HANDLED)
+            _wait_for_sleep(worker.process)
             self._send_once(worker, worker.key, self._number)
         elif not worker.has_booted or worker.ignores:
             return
@@ -221,6 +224,13 @@ def children(parent: Process) -> list[Process]:
         found = list(filter(None, map(processes.find_process, pids)))
     living = (one for one in found if one.alive and one.parent == parent.pid)
     return sorted(living, key=lambda one: (one.start, one.pid))
+
+
+def _wait_for_sleep(process: Process) -> None:
+    """Between two jobs, RQ's handler raises an exception, which the code that it interrupts may swallow."""
+    end = _now() + AWAKE_SECONDS
+    while _now() < end and (now := processes.find_process(process.pid)) and now.state == "R":
+        time.sleep(0.01)
 
 
 def _program_name(pid: int) -> str:

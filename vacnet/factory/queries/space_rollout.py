@@ -93,7 +93,9 @@ class RolloutQuery(msgspec.Struct):
         self._unconfirmed.update(missing)
 
     def _has_problem(self, member: Member) -> bool:
-        conditions = (one for one in member.row.conditions or () if one.name == Topic.ROLLOUT)
+        conditions = (
+            one for one in member.row.conditions or () if one.name in {Topic.ROLLOUT, Topic.LEAVING}
+        )
         stopped = (name for name, row in member.targets.items() if row.rollout.stopped)
         return any(self.target in {"", name} for name in (*(one.target for one in conditions), *stopped))
 

@@ -32,6 +32,7 @@ from vacnet.outcomes import Kind
 from vacnet.problems import Problem
 from vacnet.record.rows import MachineRecord, RecordError
 from vacnet.view.faults import describe_fault, failing_trial
+from vacnet.view.long_running import keeps_taking_jobs
 
 CHECK_SECONDS = 2.0
 
@@ -86,7 +87,7 @@ class Rollouts(msgspec.Struct):
         revision, stop = self.revisions.targets[name], self._stops.get(name)
         is_stopped = row.stopped and revision.is_settled
         stopped = stop.problem if stop and is_stopped and stop.revision == revision.saved.revision else None
-        no_room = _no_room(target, now) if revision.is_settled else None
+        stall = (_no_room(target, now) or self._outdated_stays(target)) if revision.is_settled else None
         return HostRollout(
             target=name,
             restarts=revision.saved.restarts_ordered,
@@ -99,9 +100,15 @@ class Rollouts(msgspec.Struct):
             has_run=row.has_run,
             is_latest=self.versions.is_latest(name),
             may_try=may_try(StartCheck(target, self.agent().scheduler.capacity, now)),
-            problem=self.images.failure(name) or stopped or no_room or self.revisions.problem(name),
+            problem=self.images.failure(name) or stopped or stall or self.revisions.problem(name),
             machine=stop.machine if stop and stopped else "",
         )
+
+    def _outdated_stays(self, target: ScheduledTarget) -> Problem | None:
+        outdated = filter(target.rollout.is_outdated, target.local.unfinished())
+        staying = [one for one in outdated if one.keeps_taking_jobs]
+        names = {one.uuid: one.name for one in self.revisions.manager.live()} if staying else {}
+        return keeps_taking_jobs(staying, names)
 
     async def _check(self, now: float) -> None:
         """Warn of what keeps machines outdated. A warning stays while failing successors are tried again."""
