@@ -84,6 +84,11 @@ def probe_nftables() -> str:
     return lacks({"nft": "nftables", "dnsmasq": "dnsmasq-base", "busybox": "busybox-static"})
 
 
+def probe_shells() -> str:
+    """Return why completion cannot be tried in other shells than bash; empty when it can."""
+    return lacks({"zsh": "zsh", "fish": "fish"})
+
+
 def probe_sshd() -> str:
     """Return why tests cannot have hosts that log in to each other; empty when they can."""
     if os.geteuid() != 0:

@@ -39,6 +39,7 @@ from tests.engines.probe import (
     probe_redis,
     probe_registry,
     probe_rpm,
+    probe_shells,
     probe_slurm,
     probe_sshd,
     probe_systemd_guest,
@@ -180,6 +181,7 @@ ENGINES: Mapping[str, Engine] = {
             on_demand=True,
         ),
         Engine(name="rpm", probe=probe_rpm, packages=("rpm",), on_demand=True),
+        Engine(name="shells", probe=probe_shells, packages=("zsh", "fish"), on_demand=True),
         Engine(name="sidekiq", probe=queues.probe_sidekiq, packages=("ruby-sidekiq",), on_demand=True),
         Engine(
             name="slurm",

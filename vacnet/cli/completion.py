@@ -25,9 +25,19 @@ from vacnet.exits import Exit
 if TYPE_CHECKING:
     from cyclopts.argument import Argument
 
+Shell = Literal["bash", "zsh", "fish"]
+_ZSH_ENDING = """
+if [[ $funcstack[1] == _vacnet ]]; then
+  _cyclopts_vacnet "$@"
+else
+  compdef _cyclopts_vacnet vacnet
+fi
+"""
+"""The script of cyclopts only defines a function. This calls it if zsh has loaded the script as `_vacnet`."""
+
 
 def completion(
-    shell: Literal["bash", "zsh", "fish"] | None = None,
+    shell: Shell | None = None,
     /,
     *,
     names: NameKind | None = None,
@@ -58,11 +68,15 @@ def completion(
         for name in live_names(names, socket, config):
             print(name)
     elif shell:
-        print(build().generate_completion(shell=shell), end="")
+        print(completion_script(build(), shell), end="")
     else:
         raise UsageError(
             "usage.no-shell", "choose a shell: bash, zsh or fish", "see `vacnet completion --help`"
         )
+
+
+def completion_script(app: App, shell: Shell) -> str:
+    return app.generate_completion(shell=shell) + (_ZSH_ENDING if shell == "zsh" else "")
 
 
 # --- manual pages -----------------------------------------------------------------------------------

@@ -17,12 +17,16 @@ from cyclopts import App, Parameter
 from tests import wording
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from vacnet.cli.app import build
-from vacnet.cli.completion import ManualPage, arguments, pages
+from vacnet.cli.completion import ManualPage, arguments, completion_script, pages
 from vacnet.cli.connect import TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.medium
 
 SHELLS = ("bash", "zsh", "fish")
+REAL_SHELLS = [
+    "bash",
+    *(pytest.param(one, marks=[pytest.mark.slow, pytest.mark.engine("shells")]) for one in ("zsh", "fish")),
+]
 APP = build()
 PAGES = pages(APP)
 CHECKS = {"bash": ["bash", "-n"], "zsh": ["zsh", "-n"], "fish": ["fish", "-n"]}
@@ -61,15 +65,7 @@ def test_every_command_and_option_is_completed(script):
     assert "--no-json" not in text
 
 
-# A host need not have all three shells, and vacnet needs none of them: each that is there reads its script.
-# That no command and no option is missing from any of the three is held above, with or without the shell.
-@pytest.mark.parametrize(
-    "shell",
-    [
-        pytest.param(one, marks=pytest.mark.skipif(not shutil.which(one), reason=f"needs {one}"))
-        for one in SHELLS
-    ],
-)
+@pytest.mark.parametrize("shell", REAL_SHELLS)
 def test_the_shell_itself_finds_no_fault_in_it(shell, vacnet, tmp_path):
     done = vacnet("completion", shell)
     assert (done.returncode, done.stderr) == (0, "")
@@ -165,7 +161,7 @@ def test_a_line_that_looks_like_a_request_is_text():
 
 @cache
 def _script(shell):
-    return APP.generate_completion(shell=shell)
+    return completion_script(APP, shell)
 
 
 PATIENCE = 20.0
@@ -217,7 +213,7 @@ def _output(words):
     return subprocess.run(words, capture_output=True, text=True, timeout=30, check=True).stdout.strip()
 
 
-def _zsh(home, line):
+def _zsh(home, line, more_setup=""):
     """Return the last word on the command line after Tab, from a terminal on which it was typed."""
     functions, told = home / "functions", home / "told"
     functions.mkdir(exist_ok=True)
@@ -228,6 +224,7 @@ def _zsh(home, line):
     try:
         setup = (
             f"fpath=({functions} $fpath); autoload -Uz compinit && compinit -D",
+            more_setup,
             f"show() {{ print -r -- $BUFFER > {told}.new; mv {told}.new {told} }}",
             "zle -N show; bindkey '^X' show",
         )
@@ -251,18 +248,17 @@ def _until(done, terminal):
 TYPE_IN = {"bash": _bash, "zsh": _zsh, "fish": _fish}
 
 
-# A host need not have all three shells, and vacnet needs none of them: each that is there is asked. That
-# all three have every place is held below, with or without the shell.
-@pytest.mark.parametrize(
-    "shell",
-    [
-        pytest.param(one, marks=pytest.mark.skipif(not shutil.which(one), reason=f"needs {one}"))
-        for one in TYPE_IN
-    ],
-)
+@pytest.mark.parametrize("shell", REAL_SHELLS)
 @pytest.mark.parametrize(("line", "word"), TYPED)
 def test_a_shell_completes_names_that_the_factory_knows(home, shell, line, word):
     assert TYPE_IN[shell](home, line) == word
+
+
+@pytest.mark.slow
+@pytest.mark.engine("shells")
+def test_zsh_completes_after_the_script_was_sourced(home):
+    setup = f"compdef -d vacnet; source {home}/functions/_vacnet"
+    assert _zsh(home, "vacnet why lh", setup) == "lhcb-prod"
 
 
 @pytest.mark.parametrize(
