@@ -85,9 +85,9 @@ def test_health_warns_while_all_jobs_fail(site, kind):
     shop.start(1, "[factory]\noverload_per_processor = 100")
     shop.wait_for_ends(app.submit(0.1))
     all_show(shop, "a job is counted", lambda one: (jobs := target(one).jobs) and jobs.done_per_minute)
-    for _ in range(SHORT_JOBS):  # over several looks of health, since the first may also see the success
+    for _ in range(SHORT_JOBS):
         app.submit("not a number")
-        time.sleep(0.5)
+        time.sleep(0.5)  # the pace of the jobs: failures in the same health check as a success do not count
     all_show(shop, "health warns", is_warned_of)
     shop.wait_for_ends(app.submit(0.1))
     all_show(shop, "the warning has ended", lambda one: not is_warned_of(one))

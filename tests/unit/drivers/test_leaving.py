@@ -14,7 +14,7 @@ print(flush=True)
 while time.monotonic() < end:
     pass
 doing = "sleeping"
-time.sleep(3600)
+time.sleep(3600)  # until the signal ends it
 """
 
 

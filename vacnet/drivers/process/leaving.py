@@ -230,7 +230,7 @@ def _wait_for_sleep(process: Process) -> None:
     """Between two jobs, RQ's handler raises an exception, which the code that it interrupts may swallow."""
     end = _now() + AWAKE_SECONDS
     while _now() < end and (now := processes.find_process(process.pid)) and now.state == "R":
-        time.sleep(0.01)
+        time.sleep(0.01)  # polls: the kernel does not announce that a process sleeps
 
 
 def _program_name(pid: int) -> str:
