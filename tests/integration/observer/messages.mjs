@@ -84,11 +84,24 @@ const use = shape([
   ["half_life", whole(1, 2 ** 32 - 1)], ["has_factor", flag],
 ]);
 
+const all = (kind, names) => names.map((name) => [name, kind]);
+
+const oldWorkers = shape([
+  ...all(u16, ["count", "reporting", "silent", "quiet", "healthy", "unhealthy", "start_seconds"]),
+  ...all(flag, ["did_report", "were_healthy", "did_succeed"]),
+]);
+
+const trialEvidence = shape([
+  ...all(u32, ["new_begun", "new_succeeded", "new_failed", "old_begun", "old_succeeded", "old_failed", "old_jobs"]),
+  ["old_workers", oldWorkers], ["has_worked", flag],
+]);
+
 const counts = ["outdated", "on_trial", "passed", "failed", "slots_outdated", "slots_on_trial", "slots_vacated", "slots_largest"];
 const rollout = shape([
-  ["restarts", u32], ...counts.map((name) => [name, whole(0, 65535)]),
+  ["restarts", u32], ...all(u16, counts),
   ["has_lasted", flag], ["can_vacate", flag], ["stopped", flag], ["has_run", flag],
-  ["outdated_serving", whole(0, 65535), 0], ["at_start", whole(0, 65535), 0],
+  ["outdated_serving", whole(0, 65535), 0], ["at_start", whole(0, 65535), 0], ["succeeded", u16, 0],
+  ["fault", whole(0, 127), 0], ["waits_for", whole(0, 127), 0], ["evidence", orNil(trialEvidence), null],
 ]);
 
 const reported = ["reporting", "jobs_running", "occupied", "slots_occupied", "faulty"];
@@ -124,12 +137,15 @@ const targetRow = shape([
   ["jobs_unproven", whole(0, 65535), 0], ["jobs_set_aside", u32, 0], ["unneeded", whole(0, 127), 0], ["marks", whole(0, 127), 0],
   ["use", orNil(use), null], ["running", orNil(whole(0, 65535)), null], ["rollout", orNil(rollout), null],
   ["workers", orNil(workers), null], ["jobs", orNil(jobs), null], ["replaced", orNil(replaced), null],
-  ["replaced_age", orNil(u32), null],
+  ["replaced_age", orNil(u32), null], ["settings_version", orNil(u32), null],
 ]);
 
 const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);
 
-const shared = shape([["generation", u32], ["push", bytes(0, 8)], ["scope", bytes(0, 4)], ["contents", bytes(0, 8)]]);
+const shared = shape([
+  ["generation", u32], ["push", bytes(0, 8)], ["scope", bytes(0, 4)], ["contents", bytes(0, 8)],
+  ["is_for_all", flag, false], ["awaited", bytes(0, 64), Buffer.alloc(0)],
+]);
 
 const factoryRow = shape([
   ["version", version], ["advertise", shown(0, 64)], ["instance", bytes(0, 8)],
