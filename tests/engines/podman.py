@@ -45,6 +45,7 @@ def private_podman(home: Path, inside: Sequence[str] = ("unshare", "--net", "--m
     registries.write_text('[[registry]]\nlocation = "127.0.0.1:5000"\ninsecure = true\n', encoding="utf-8")
     environment = {
         **os.environ,
+        "TMPDIR": str(home),  # it leaves a copy of each image that it loads
         "CONTAINERS_CONF": str(settings),
         "CONTAINERS_REGISTRIES_CONF": str(registries),
     }

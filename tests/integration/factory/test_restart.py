@@ -88,8 +88,8 @@ def test_a_restart_on_any_host_replaces_the_workers_and_only_once(make_space):
 
     space.stop()
     space.start()
-    assert wait_for_rollout(space.member(1).client(), timeout=PATIENCE_SECONDS).targets == ()
-    assert not any(workers(space).values())
+    wait_for_rollout(space.member(1).client(), timeout=PATIENCE_SECONDS)  # its young worker is tried again
+    assert workers(space) == new
 
 
 @pytest.mark.parametrize("count", [3])

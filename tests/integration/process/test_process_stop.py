@@ -44,9 +44,15 @@ async def finish(site, spec):
     return status
 
 
+async def supervisor_of(site, spec):
+    return int((await site.driver().list_machines())[spec.id].reference.split(":")[0])
+
+
 async def cancel(site, spec, stop):
     stop.cancel()
     await site.driver().cancel_stop(spec.id)
+    supervisor = await supervisor_of(site, spec)
+    await until(lambda: processes.find_process(supervisor).state == "S", "the supervisor has handled that")
 
 
 @pytest.mark.parametrize("start", ["", "setsid"], ids=["same group", "own session"])
@@ -94,7 +100,7 @@ async def test_after_a_cancelled_stop_a_machine_without_its_shell_ends_with_its_
 
 async def test_nothing_stays_paused_if_the_supervisor_is_killed_during_a_stop(site):
     spec, stop = await asked(site, WRAPPER)
-    supervisor = int((await site.driver().list_machines())[spec.id].reference.split(":")[0])
+    supervisor = await supervisor_of(site, spec)
     below = processes.descendants(supervisor, processes.table())
     os.kill(supervisor, signal.SIGKILL)
     await stop
