@@ -27,13 +27,13 @@ if TYPE_CHECKING:
 
 Shell = Literal["bash", "zsh", "fish"]
 _ZSH_ENDING = """
-if [[ $funcstack[1] == _vacnet ]]; then
+if (( $+compstate )); then
   _cyclopts_vacnet "$@"
 else
   compdef _cyclopts_vacnet vacnet
 fi
 """
-"""The script of cyclopts only defines a function. This calls it if zsh has loaded the script as `_vacnet`."""
+"""The script of cyclopts only defines a function. This calls it if zsh runs the script for a Tab."""
 
 
 def completion(
@@ -51,8 +51,9 @@ def completion(
 
     To install it for all users, write the bash script to
     /usr/share/bash-completion/completions/vacnet, the zsh script to
-    /usr/share/zsh/site-functions/_vacnet, or the fish script to
-    /usr/share/fish/vendor_completions.d/vacnet.fish.
+    /usr/local/share/zsh/site-functions/_vacnet, or the fish script to
+    /usr/share/fish/vendor_completions.d/vacnet.fish. In zsh, completion
+    needs compinit.
 
     Example: vacnet completion bash > /usr/share/bash-completion/completions/vacnet
 

@@ -257,7 +257,7 @@ def test_a_shell_completes_names_that_the_factory_knows(home, shell, line, word)
 @pytest.mark.slow
 @pytest.mark.engine("shells")
 def test_zsh_completes_after_the_script_was_sourced(home):
-    setup = f"compdef -d vacnet; source {home}/functions/_vacnet"
+    setup = f"compdef -d vacnet; cd {home}/functions; source _vacnet"
     assert _zsh(home, "vacnet why lh", setup) == "lhcb-prod"
 
 
