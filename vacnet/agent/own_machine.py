@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import Ticket
 from vacnet.agent.workers.activity import Activity
+from vacnet.agent.workers.missed_signal import SignalWatch
 from vacnet.config.model import Proof, Target
 from vacnet.config.queue import QueueKind
 from vacnet.decide.placement import Allocation
@@ -25,8 +26,6 @@ REVOKE_FACTOR = 6
 """A message 300 before this many times `fizzle_seconds` revokes a proof by age."""
 GOOD_VERDICT_SECONDS = 30.0
 """A machine that lives this long shows that the host is sound."""
-SIGNAL_SECONDS = 30.0
-"""A worker that reports has had its stop signal by then."""
 
 
 class EndKind(enum.StrEnum):
@@ -84,9 +83,7 @@ class OwnMachine(msgspec.Struct):
     stays_until: float = -math.inf
     """Until when it stays beyond its built-in age, because it was busy."""
     activity: Activity = msgspec.field(default_factory=Activity)
-    keeps_taking_jobs: bool = False
-    """Whether it has run further jobs since its stop signal."""
-    _done_limit: float = math.inf
+    stop_signal: SignalWatch = msgspec.field(default_factory=SignalWatch)
 
     @property
     def allocation(self) -> Allocation:
@@ -127,13 +124,10 @@ class OwnMachine(msgspec.Struct):
         return not (self.over or self.silent)
 
     def follow_leaving(self, now: float) -> None:
-        """Look at its latest report. Only RQ is judged: others may finish jobs that they fetched earlier."""
+        """Look at its latest report."""
         queue, report = self.definition.queue, self.activity.report
-        has_signal = self.leave_by is not None and now >= self.leave_by + SIGNAL_SECONDS
-        if has_signal and queue and queue.kind is QueueKind.RQ and report and report.done is not None:
-            # One more, because a job does not show as running if the server has lost its data.
-            self._done_limit = min(self._done_limit, report.done + report.running + 1)
-            self.keeps_taking_jobs = report.done > self._done_limit
+        if self.leave_by is not None and queue and queue.kind is QueueKind.RQ and report:
+            self.stop_signal.read(report, now)
 
     def guess_definition(self, target: Target) -> None:
         """Use today's definition if its own was lost. One that is rebuilt from labels has no share."""

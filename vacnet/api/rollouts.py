@@ -7,6 +7,9 @@ import msgspec
 from vacnet.api.answers import Response
 from vacnet.problems import Problem
 
+NOT_LEAVING = "machines.not-leaving"
+"""The code of the one problem of a rollout that says nothing about the new version."""
+
 
 class RestartOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """`POST /v1/targets/{target}/restart`. The body may be empty."""
@@ -36,7 +39,7 @@ class HostRollout(msgspec.Struct, frozen=True, kw_only=True):
     target: str
     restarts: int
     is_settled: bool
-    """Whether its revision includes all edits and restarts that the factory knows of."""
+    """Whether its revision includes all edits and restarts that it knows of, and it knows if it is behind."""
     checked_ago: float | None
     """Seconds since it last began to read the target's files; None: it has not."""
     revised_ago: float | None

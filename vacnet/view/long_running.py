@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
@@ -16,6 +16,7 @@ from vacnet.api.conditions import (
     UNTAKEN_SECONDS,
     TargetProblem,
 )
+from vacnet.api.rollouts import NOT_LEAVING
 from vacnet.config.model import Proof
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import plural
@@ -73,17 +74,19 @@ class IgnoredRequests:
         self._idle_since = {name: self._idle_since.get(name, now) for name in idle}
         before, self._reported = self._reported, set()
         for name, target in targets.items():
-            machines = target.local.unfinished()
-            if problem := keeps_taking_jobs(machines, names or {}):
-                problems.append(problem)
-            elif late := {
+            unfinished = target.local.unfinished()
+            if worker := next((one for one in unfinished if one.stop_signal.is_missed), None):
+                shown = (names or {}).get(worker.uuid, "NAME")
+                problems.append(keeps_taking_jobs(name, shown, stop_arguments=shown))
+            machines = [one for one in unfinished if not one.stop_signal.is_missed]
+            if late := {
                 one.uuid for one in machines if one.uuid in before or now >= self._late_at(target, one)
             }:
                 self._reported |= late
                 text = f"{plural(len(late), 'machine')} of {name} did not leave when asked"
                 first = next(one for one in machines if one.uuid in late)
                 remedy = _how_to_end(first, (names or {}).get(first.uuid, "NAME"))
-                problems.append(TargetProblem("machines.not-leaving", text, remedy, target=name))
+                problems.append(TargetProblem(NOT_LEAVING, text, remedy, target=name))
         return problems
 
     def _late_at(self, target: ScheduledTarget, machine: OwnMachine) -> float:
@@ -102,17 +105,14 @@ class IgnoredRequests:
         return min(idle_since + IDLE_LEAVING_SECONDS, machine.leave_by + longest)
 
 
-def keeps_taking_jobs(machines: Iterable[OwnMachine], names: Mapping[str, str]) -> TargetProblem | None:
-    """Return a warning about the first of these workers that has missed its stop signal."""
-    if (worker := next((one for one in machines if one.keeps_taking_jobs), None)) is None:
-        return None
-    name, target = names.get(worker.uuid, "NAME"), worker.definition.name
-    text = f"the worker {name} of {target} keeps taking jobs, although it was asked to leave"
+def keeps_taking_jobs(target: str, worker: str, *, stop_arguments: str) -> TargetProblem:
+    """Return the warning about a worker that has missed its stop signal."""
+    text = f"the worker {worker} of {target} keeps taking jobs, although it was asked to leave"
     remedy = (
-        f"kill it with `vacnet stop {name} --reason stuck`, which may interrupt a job; if this happens to "
-        "every worker, check stop_signal, and that any script with a trap forwards the signal"
+        f"kill it with `vacnet stop {stop_arguments} --reason stuck`, which may interrupt a job; if this "
+        "happens to every worker, check stop_signal, and that any script with a trap forwards the signal"
     )
-    return TargetProblem("machines.not-leaving", text, remedy, target=target)
+    return TargetProblem(NOT_LEAVING, text, remedy, target=target)
 
 
 def _how_to_end(machine: OwnMachine, name: str) -> str:

@@ -143,6 +143,6 @@ def test_a_worker_of_rq_that_misses_its_signal_ends_the_wait_with_the_command_th
     program.write_text(MISSES_ITS_SIGNAL.replace("_shutdown", "unused"))
     others = [one for one in site.factories if one.name != first.factory]
     assert shop.restart(via=others[0]) == 1
-    assert f"vacnet stop {first.name} " in capfd.readouterr().err
+    assert f"vacnet stop {first.id} --factory {first.factory} " in capfd.readouterr().err
     site.stop(first)
     shop.work_until(lambda: {one.id for one in shop.workers()} - {first.id}, "the rollout goes on")

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests.unit.cli.push_site import PushSite, check_wording, set_version, version
 from vacnet.api import client
-from vacnet.api.rollouts import SpaceRollout, TargetRollout
+from vacnet.api.rollouts import NOT_LEAVING, SpaceRollout, TargetRollout
 from vacnet.cli import rollout
 from vacnet.cli.push import course, follow
 from vacnet.exits import Exit
@@ -86,6 +86,11 @@ def test_a_failure_that_the_rollback_has_not_caused_leads_no_further_back(site, 
     site.ends[2] = DONE
     deploy(site, 4, STOPPED, "--undo-on-failure")
     assert site.versions() == [2] * 3
+
+
+def test_a_worker_that_holds_up_the_rollback_keeps_its_own_advice(site):
+    site.ends[1] = replace(STOPPED, problem=Problem(NOT_LEAVING, "a worker stays", "kill it"))
+    assert deploy(site, 2, STOPPED, "--undo-on-failure").stderr.endswith("kill it\n")
 
 
 def test_without_a_good_push_the_settings_stay(site):

@@ -47,6 +47,10 @@ def test_a_silent_program_beside_a_living_one_keeps_only_its_finished_jobs():
     assert report_after(programs) == WorkerReport(uuid="m", running=0, done=7)
 
 
+def test_a_report_says_how_many_programs_it_adds_up():
+    assert report_after([Program("m", "a", 1, 5), Program("m", "b", 0, 2)]).programs == 2
+
+
 def test_a_program_that_the_broker_has_forgotten_is_silent_and_then_counted_once():
     before, after = [Program("m", "a", 1, 5, 1)], [Program("m", "a", 0, 6, 1)]
     assert report_after(before, []) == WorkerReport(

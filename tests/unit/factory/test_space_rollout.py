@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests import wording
 from vacnet.api import client
 from vacnet.api.answers import RefusedError
-from vacnet.api.rollouts import HostRollout, TargetRollout
+from vacnet.api.rollouts import NOT_LEAVING, HostRollout, TargetRollout
 from vacnet.cli import rollout
 from vacnet.console import rollouts
 from vacnet.factory.queries.space_rollout import RolloutQuery
@@ -29,10 +29,11 @@ DONE = HostRollout(
     problem=None,
 )
 STOPPED = replace(DONE, problem=Problem("rollout.stopped", "successors fail", "undo"))
+STAYS = replace(DONE, outdated=1, problem=Problem(NOT_LEAVING, "a worker stays", "kill it"))
 
 
-async def look(answer, waited=10, trials=None):
-    """Ask a space of two factories, whose rows show nothing yet. Only the other one has the target."""
+async def look(answer, waited=10, trials=None, own=()):
+    """Ask a space of two factories, whose rows show nothing yet. `answer` is that of the other one."""
 
     async def document(*_question):
         if answer is None:
@@ -46,7 +47,7 @@ async def look(answer, waited=10, trials=None):
         settings=SimpleNamespace(factory="wn01"),
         gossip=SimpleNamespace(table=SimpleNamespace(counted=lambda _now: [])),
     )
-    return await RolloutQuery(agent, remote, list, "", waited, trials).answer()
+    return await RolloutQuery(agent, remote, lambda: own, "", waited, trials).answer()
 
 
 @pytest.mark.parametrize(
@@ -101,6 +102,21 @@ async def test_it_fails_if_a_factory_has_stopped_or_machines_are_out_of_reach():
     failures = [rollouts.failure(stopped), rollouts.failure(incomplete)]
     assert [one.code for one in failures] == ["rollout.stopped", "rollout.incomplete"]
     wording.check(failures)
+
+
+@pytest.mark.parametrize(
+    ("other", "code"),
+    [
+        (DONE, NOT_LEAVING),
+        (replace(DONE, on_trial=1), None),
+        (STOPPED, "rollout.stopped"),
+        (replace(DONE, target="video", on_trial=1), None),
+        (replace(STOPPED, target="video"), "rollout.stopped"),
+    ],
+)
+async def test_a_worker_that_does_not_leave_hides_no_verdict(other, code):
+    state = await look(other, own=[STAYS])
+    assert (state.is_over, getattr(rollouts.failure(state), "code", None)) == (False, code)
 
 
 async def test_the_progress_is_a_line_a_minute_and_counts_no_old_worker_as_a_successor(monkeypatch, capsys):

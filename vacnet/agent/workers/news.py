@@ -30,6 +30,8 @@ class WorkerReport(msgspec.Struct, frozen=True, kw_only=True):
     """Whether its regular reports have ceased. The numbers are then its last ones."""
     is_paused: bool = False
     """Whether it was told to take no jobs, as by `rq suspend`."""
+    programs: int = 1
+    """How many programs the numbers add up."""
 
 
 class WorkersReported(msgspec.Struct, frozen=True):

@@ -10,6 +10,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from vacnet.api.client import ClientError, poll
+from vacnet.api.rollouts import NOT_LEAVING
 from vacnet.cli import output
 from vacnet.cli.push import report
 from vacnet.cli.push.run import Choices, Done, no_factory, push_to_site
@@ -121,7 +122,7 @@ class Follower:
         problem = error.problem
         if isinstance(error, RolloutError) and _has_never_run(error):
             problem = self._with_advice(error).problem
-        elif isinstance(error, RolloutError):
+        elif isinstance(error, RolloutError) and problem.code != NOT_LEAVING:
             problem = replace(problem, remedy="look for a cause outside the settings, such as an outage")
         return CommandError(problem.about(f"after the rollback to {restored}"))
 

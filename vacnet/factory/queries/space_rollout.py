@@ -17,7 +17,7 @@ from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.versions import has_run
 from vacnet.agent.workers.flags import lacks_task_events
 from vacnet.api.conditions import Topic
-from vacnet.api.rollouts import HostRollout, SpaceRollout, TargetRollout
+from vacnet.api.rollouts import NOT_LEAVING, HostRollout, SpaceRollout, TargetRollout
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.queries.ask_all import ASKED_AT_ONCE, ask_all
 from vacnet.factory.queries.remote import RemoteFactories
@@ -61,6 +61,7 @@ class RolloutQuery(msgspec.Struct):
         if self.trials is not None:
             shown = self._with_trials(self.trials, shown, now, has_asked_all=not is_busy)
             is_busy |= any(one.awaits_trial for one in shown)
+        shown = _with_verdicts_first(shown)
         answers = (one for by_factory in self._answers.values() for one in by_factory.values())
         is_busy |= any(one.outdated or one.on_trial or one.is_vacated for one in answers)
         return SpaceRollout(
@@ -158,7 +159,8 @@ class RolloutQuery(msgspec.Struct):
     ) -> TargetRollout:
         answers = self._answers.get(name, {})
         counts = (rollout_rows(target, now) if target else []), answers.values()
-        troubled = min((factory for factory, one in answers.items() if one.problem), default="")
+        ranked = ((one.problem.code == NOT_LEAVING, host) for host, one in answers.items() if one.problem)
+        _, troubled = min(ranked, default=(False, ""))
         is_replaced = target is not None and target.definition.is_replaced
         rows = ((one, one.targets.get(name)) for one in unreached if is_replaced)
         return TargetRollout(
@@ -177,6 +179,14 @@ class RolloutQuery(msgspec.Struct):
                 one for one, row in rows if row and row.machines_running + row.machines_starting
             ),
         )
+
+
+def _with_verdicts_first(shown: list[TargetRollout]) -> list[TargetRollout]:
+    """Keep a worker that does not leave from ending the wait while a new version may still fail."""
+    staying = {one.name for one in shown if one.problem and one.problem.code == NOT_LEAVING}
+    if not any(one.on_trial or (one.problem and one.name not in staying) for one in shown):
+        return shown
+    return [replace(one, problem=None, problem_on="") if one.name in staying else one for one in shown]
 
 
 def _is_under_way(target: ScheduledTarget, now: float) -> bool:

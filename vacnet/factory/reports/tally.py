@@ -52,6 +52,7 @@ class Tally:
             results=self._results(),
             is_silent=may_be_silent and not heard,
             is_paused=all(one.is_paused for one in programs),
+            programs=len(programs),
         )
 
     def _results(self) -> Results | None:

@@ -35,6 +35,8 @@ from vacnet.view.faults import describe_fault, failing_trial
 from vacnet.view.long_running import keeps_taking_jobs
 
 CHECK_SECONDS = 2.0
+GOSSIP_SECONDS = 15.0
+"""If a change lowers the version on all hosts, each may seem behind the others for so long."""
 
 
 class _Stop(msgspec.Struct):
@@ -87,11 +89,13 @@ class Rollouts(msgspec.Struct):
         revision, stop = self.revisions.targets[name], self._stops.get(name)
         is_stopped = row.stopped and revision.is_settled
         stopped = stop.problem if stop and is_stopped and stop.revision == revision.saved.revision else None
-        stall = (_no_room(target, now) or self._outdated_stays(target)) if revision.is_settled else None
+        no_room = _no_room(target, now) if revision.is_settled else None
+        stays = self._outdated_stays(target) if revision.is_settled else None
+        may_catch_up = target.rollout.is_behind and now < revision.revised_at + GOSSIP_SECONDS
         return HostRollout(
             target=name,
             restarts=revision.saved.restarts_ordered,
-            is_settled=revision.is_settled and (stopped is not None or not row.stopped),
+            is_settled=revision.is_settled and not may_catch_up and (stopped is not None or not row.stopped),
             checked_ago=_ago(revision.checked_at, now),
             revised_ago=_ago(revision.revised_at, now),
             outdated=row.outdated,
@@ -100,15 +104,21 @@ class Rollouts(msgspec.Struct):
             has_run=row.has_run,
             is_latest=self.versions.is_latest(name),
             may_try=may_try(StartCheck(target, self.agent().scheduler.capacity, now)),
-            problem=self.images.failure(name) or stopped or stall or self.revisions.problem(name),
+            problem=self.images.failure(name) or stopped or no_room or self.revisions.problem(name) or stays,
             machine=stop.machine if stop and stopped else "",
         )
 
     def _outdated_stays(self, target: ScheduledTarget) -> Problem | None:
         outdated = filter(target.rollout.is_outdated, target.local.unfinished())
-        staying = [one for one in outdated if one.keeps_taking_jobs]
-        names = {one.uuid: one.name for one in self.revisions.manager.live()} if staying else {}
-        return keeps_taking_jobs(staying, names)
+        if not (staying := {one.uuid for one in outdated if one.stop_signal.is_missed}):
+            return None
+        if (
+            worker := next((one for one in self.revisions.manager.live() if one.uuid in staying), None)
+        ) is None:
+            return None
+        # The command may be pasted on another host, and after a successor has got the name.
+        arguments = f"{worker.id} --factory {self.agent().settings.factory}"
+        return keeps_taking_jobs(target.name, worker.name, stop_arguments=arguments)
 
     async def _check(self, now: float) -> None:
         """Warn of what keeps machines outdated. A warning stays while failing successors are tried again."""
