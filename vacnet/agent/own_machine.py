@@ -83,7 +83,7 @@ class OwnMachine(msgspec.Struct):
     stays_until: float = -math.inf
     """Until when it stays beyond its built-in age, because it was busy."""
     activity: Activity = msgspec.field(default_factory=Activity)
-    stop_signal: SignalWatch = msgspec.field(default_factory=SignalWatch)
+    signal_watch: SignalWatch = msgspec.field(default_factory=SignalWatch)
 
     @property
     def allocation(self) -> Allocation:
@@ -127,7 +127,7 @@ class OwnMachine(msgspec.Struct):
         """Look at its latest report."""
         queue, report = self.definition.queue, self.activity.report
         if self.leave_by is not None and queue and queue.kind is QueueKind.RQ and report:
-            self.stop_signal.read(report, now)
+            self.signal_watch.read(report, now)
 
     def guess_definition(self, target: Target) -> None:
         """Use today's definition if its own was lost. One that is rebuilt from labels has no share."""

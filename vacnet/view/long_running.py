@@ -75,10 +75,10 @@ class IgnoredRequests:
         before, self._reported = self._reported, set()
         for name, target in targets.items():
             unfinished = target.local.unfinished()
-            if worker := next((one for one in unfinished if one.stop_signal.is_missed), None):
+            if worker := next((one for one in unfinished if one.signal_watch.is_missed), None):
                 shown = (names or {}).get(worker.uuid, "NAME")
                 problems.append(keeps_taking_jobs(name, shown, stop_arguments=shown))
-            machines = [one for one in unfinished if not one.stop_signal.is_missed]
+            machines = [one for one in unfinished if not one.signal_watch.is_missed]
             if late := {
                 one.uuid for one in machines if one.uuid in before or now >= self._late_at(target, one)
             }:

@@ -110,7 +110,7 @@ class Rollouts(msgspec.Struct):
 
     def _outdated_stays(self, target: ScheduledTarget) -> Problem | None:
         outdated = filter(target.rollout.is_outdated, target.local.unfinished())
-        if not (staying := {one.uuid for one in outdated if one.stop_signal.is_missed}):
+        if not (staying := {one.uuid for one in outdated if one.signal_watch.is_missed}):
             return None
         if (
             worker := next((one for one in self.revisions.manager.live() if one.uuid in staying), None)
