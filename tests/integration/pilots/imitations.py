@@ -1,0 +1,97 @@
+"""Imitations of the pilots, for tests that cannot wait for the real ones: `imitations.py NAME STEP...`.
+
+Each step is something that happens to the pilot, and a number is its exit code. The log lines and habits are
+those that the real pilots show in `test_panda.py` and `test_dirac.py`.
+"""
+
+import os
+import signal
+import sys
+import time
+from pathlib import Path
+from urllib.request import urlopen
+
+OUTPUTS = Path(os.environ["JOBOUTPUTS"])
+PANDA_LOG = {
+    "take": "received job: 1 (sleep until the job has finished)",
+    "good": "setting job as completed (state=finished)",
+    "bad": "setting job as completed (state=failed)",
+    "none": "response=StatusCode=20",
+    "old-none": "did not get a job -- sleep 60s and repeat -- status: 20",
+    "no-role": "did not get a job -- sleep 90s and repeat -- status: {'StatusCode': '60'}",
+    "forbidden": "failed to send request: HTTP Error 403: Forbidden",
+    "away": "fatal error in job download loop - cannot continue",
+    "unreported": "server updateJob request failed both with urllib and curl",
+    "too-long": "time since job start (90s) has exceeded the limit (60s) - time to abort pilot",
+    "untrusted": "error occurred with urlopen: [SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed",
+    "reworded": "a message that no wrapper knows",
+}
+DIRAC_LOG = {
+    "take": "Received JobID=1, JobType=User, Owner=user, JobGroup=example_user",
+    "good": "Final job status Done ; Execution Complete",
+    "bad": "Final job status Failed ; ",
+    "back": "Job will be rescheduled",
+    "none": "Job request OK, but no match found No match found ( 1510 : )",
+    "forbidden": "Failed to get jobs Permission denied ( 13 : No access to https://dirac.example.org)",
+    "away": "Failed to get jobs 503 Server Error: Service Unavailable",
+    "full": "99 MB < 2560 MB, not enough local disk space available, exiting",
+    "reworded": "a message that no wrapper knows",
+}
+
+
+def panda(step):
+    def report_job(*_):
+        time.sleep(1.5)  # a slow exit, which exposes a wrapper that does not wait for its pilot
+        (OUTPUTS / "reported").touch()
+        sys.exit(143)
+
+    signal.signal(signal.SIGTERM, report_job)
+    while step == "wait":
+        (OUTPUTS / "waiting").touch()
+        deadline = Path(os.environ["MACHINEFEATURES"], "shutdowntime")
+        if deadline.exists() and time.time() > int(deadline.read_text()) - 600:
+            sys.exit(0)  # without a word to the server
+        if (OUTPUTS / "go-on").exists():
+            return
+        time.sleep(0.05)  # between two looks: the real pilot polls too
+    print(f"2026-01-01 00:00:00,000 | INFO     | {PANDA_LOG[step]}", flush=True)
+    if step == "take":
+        try:
+            os.setpgrp()
+        except OSError:
+            sys.exit(0)  # the real pilot loses a thread, and its job with it
+    if step in {"good", "bad"} and "PILOT_NOKILL" not in os.environ:
+        os.kill(os.getppid(), signal.SIGKILL)
+
+
+def dirac(step):
+    def log(line):
+        print(f"2026-01-01T00:00:00Z WorkloadManagement/JobAgent INFO: {line}", flush=True)
+
+    control = Path("control/WorkloadManagement/JobAgent").absolute()
+    if step == "install":
+        (OUTPUTS / "waiting").touch()
+        signal.pause()
+    if not control.exists():
+        control.mkdir(parents=True)
+        log(f" Control dir: {control}")
+        with urlopen(f"{os.environ['JOBFEATURES']}/allocated_cpu") as file:  # noqa: S310 (as the pilot does)
+            (OUTPUTS / "processors").write_bytes(file.read())
+    if step != "wait":
+        log(DIRAC_LOG[step])
+        return
+    (OUTPUTS / "waiting").touch()
+    while not (control / "stop_agent").exists():
+        time.sleep(0.05)  # between two looks: the real job agent polls this file too
+
+
+def main(name, *steps):
+    (OUTPUTS / "environment").write_text("".join(f"{key}={value}\n" for key, value in os.environ.items()))
+    for step in steps:
+        if step.isdigit():
+            sys.exit(int(step))
+        {"dirac": dirac, "panda": panda}[name](step)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
