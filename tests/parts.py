@@ -23,6 +23,7 @@ PARTS = (
     Part("simulation", 2, ("tests/simulation",)),
     Part("factories", 4, ("tests/integration",)),
     Part("workers", 4, _integration("as_is", "compose", "examples", "programs", "queues")),
+    Part("pilots", 8, _integration("pilots")),
     Part("applications", 1, _integration("applications")),
     Part("sites", 3, _integration("ci_runner", "demo", "deploy", "hosts", "pages", "storms")),
     Part("containers", 2, _integration("apptainer", "docker", "faults", "private")),

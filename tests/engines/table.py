@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.engines import applications, postgresql_workers, programs, queues, workers
+from tests.engines import applications, pilots, postgresql_workers, programs, queues, workers
 from tests.engines.act import installed_act, probe_act
 from tests.engines.apptainer import PACKAGES as APPTAINER_PACKAGES
 from tests.engines.apptainer import installed_apptainer, probe_apptainer
@@ -153,6 +153,20 @@ ENGINES: Mapping[str, Engine] = {
             on_demand=True,
         ),
         Engine(name="pgbouncer", probe=queues.probe_pgbouncer, packages=("pgbouncer",), on_demand=True),
+        Engine(
+            name="pilot-image",
+            probe=pilots.probe_image,
+            packages=("mmdebstrap",),
+            start=pilots.built_image,
+            on_demand=True,
+        ),
+        Engine(
+            name="pilots",
+            probe=pilots.probe_pilots,
+            packages=pilots.PACKAGES,
+            start=pilots.installed_pilots,
+            on_demand=True,
+        ),
         Engine(name="podman", probe=probe_podman, packages=PODMAN_PACKAGES, on_demand=True),
         Engine(name="postgresql", probe=queues.probe_postgresql, packages=("postgresql",), on_demand=True),
         Engine(
