@@ -20,6 +20,7 @@ from vacnet.cli.checks.environment_files import check_environment_file
 from vacnet.cli.checks.gpus import check_gpus
 from vacnet.cli.checks.isolation import check_isolation
 from vacnet.cli.checks.mounts import check_mounts
+from vacnet.cli.checks.old_wrappers import check_old_wrapper
 from vacnet.cli.checks.options import check_options
 from vacnet.cli.checks.places import at_target
 from vacnet.cli.checks.programs import check_program
@@ -364,7 +365,7 @@ def _check_user_data(settings: Settings, target: Target, option: str, name: str)
     if option != "user_data" or start.startswith(b"##user_data_"):  # a pattern: each machine fills it in
         return None
     if user_data.executes_user_data(target):
-        return user_data.why_no_program(name, start)
+        return user_data.why_no_program(name, start) or check_old_wrapper(local_path(target, name), body)
     if target.machine_model in (Model.VM, Model.VM_RAW):
         return user_data.why_ignored_by_cloud_init(name, start)
     return None
