@@ -14,8 +14,15 @@ from tools.waiting import until
 from vacnet.api.answers import DrainOrder, StopOrder
 from vacnet.api.client import ClientError
 from vacnet.api.space import MachineState
+from vacnet.cli.config.example import examples
 
 PATIENCE_SECONDS = 120.0
+NOTICE = "has not been run with a real"
+WITH_THE_REAL_PROGRAM = {
+    *("batch", "buildbot", "bullmq", "celery", "dask", "dramatiq", "htcondor", "pilot/dirac", "pilot/panda"),
+    *("rq", "rq/burst", "sidekiq", "slurm"),
+}
+"""The examples that the tests of this folder, or of `pilots/`, run with their real programs."""
 
 
 def _machines(factory: Member) -> tuple[MachineState, ...]:
@@ -122,3 +129,9 @@ def test_the_examples_are_what_their_page_names_and_their_files_can_be_read() ->
         # Other sections hold for all targets of the host.
         assert set(tomllib.loads(path.read_text())) <= {"targets", "pipes"}
     assert json.loads((EXAMPLES / "pilot" / "example.pipe").read_text())["machinetypes"]
+
+
+@pytest.mark.parametrize("name", sorted(examples().keys() - WITH_THE_REAL_PROGRAM))
+def test_an_example_that_never_ran_with_the_real_program_says_so_at_its_top(name: str) -> None:
+    first_lines = examples()[name].read_text().splitlines()[:3]
+    assert any(NOTICE in line for line in first_lines)
