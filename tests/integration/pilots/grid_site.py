@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import subprocess
@@ -44,7 +45,10 @@ PYTHONUNBUFFERED=yes exec dirac-agent WorkloadManagement/JobAgent -o LogLevel=IN
 """
 """Starts DIRAC's job agent as the pilot would, where there is no checkout of the pilot."""
 _OLD_PANDA_TRANSFORMATION = "http://pandaserver-doma.cern.ch:25080/trf/user/run"
-"""The older pilot accepts only its built-in addresses. It copies the file from HARVESTER_WORKDIR instead."""
+_OLD_PANDA_VARIABLES = (
+    "HARVESTER_WORKDIR=/opt/pilots/panda LOCAL_AGIS_SCHEDCONF=/opt/pilots/panda/queues.json"
+)
+"""The older pilot downloads these two files only from built-in addresses, so it gets copies."""
 
 
 class GridSite(Site):
@@ -85,6 +89,7 @@ class GridSite(Site):
         home = self.directory / "pilots"
         shutil.copytree(pilots.panda_pilot(), home / "panda", ignore=shutil.ignore_patterns(".git", "doc"))
         (home / "panda/run").write_bytes(panda_server.TRANSFORMATION)
+        (home / "panda/queues.json").write_text(json.dumps({panda_server.QUEUE: {"state": "ACTIVE"}}))
         if checkout := pilots.dirac_pilot():
             shutil.copytree(checkout, home / "dirac")
             (home / "dirac/pilot.json").write_text(self.dirac.pilot_json())
@@ -106,7 +111,7 @@ class GridSite(Site):
             example.add_options("--getjobfailures 1")
             return example
         example.replace(f" --baseurls {self.panda.url}/trf", "")
-        example.set_command(f"env HARVESTER_WORKDIR=/opt/pilots/panda {example.command}")
+        example.set_command(f"env {_OLD_PANDA_VARIABLES} {example.command}")
         self.panda.transformation = _OLD_PANDA_TRANSFORMATION
         # With the other option, the older pilot would not log the server's answer.
         example.add_options("--getjobrequests 1")
@@ -158,7 +163,9 @@ class GridSite(Site):
     def shutdown_code(self) -> str:
         """Run the factory until its first pilot has ended, and return the code of its shutdown message."""
         self.run()
-        return self.first_ended().message[:3]
+        message = self.first_ended().message
+        assert "recognise" not in message  # that has the same codes as failed and returned jobs
+        return message[:3]
 
     def first_ended(self) -> MachineState:
         self.wait(

@@ -1,7 +1,7 @@
 """Imitations of the pilots, for tests that cannot wait for the real ones: `imitations.py NAME STEP...`.
 
 Each step is something that happens to the pilot, and a number is its exit code. The log lines and habits are
-those that the real pilots show in `test_panda.py` and `test_dirac.py`.
+those that the real pilots have shown.
 """
 
 import os
@@ -21,21 +21,31 @@ PANDA_LOG = {
     "no-role": "did not get a job -- sleep 90s and repeat -- status: {'StatusCode': '60'}",
     "forbidden": "failed to send request: HTTP Error 403: Forbidden",
     "away": "fatal error in job download loop - cannot continue",
-    "unreported": "server updateJob request failed both with urllib and curl",
+    "overloaded": "failed to send request: HTTP Error 503: Service Unavailable",
+    "accepted": "server responded with: res = {'StatusCode': '0', 'command': 'NULL'}",
+    "rejected": "server responded with: res = {'StatusCode': '60'}",
+    "no-queue": "failed to resolve queuedata for queue=EXAMPLE_QUEUE, wrong PandaQueue name?",
+    "offline": "specified queue is OFFLINE: EXAMPLE_QUEUE -- aborting",
     "too-long": "time since job start (90s) has exceeded the limit (60s) - time to abort pilot",
     "untrusted": "error occurred with urlopen: [SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed",
     "reworded": "a message that no wrapper knows",
 }
 DIRAC_LOG = {
     "take": "Received JobID=1, JobType=User, Owner=user, JobGroup=example_user",
-    "good": "Final job status Done ; Execution Complete",
-    "bad": "Final job status Failed ; ",
-    "back": "Job will be rescheduled",
+    "good": "Exit status:0",
+    "bad": "Payload execution failed with error code 1",
+    "back": "Failure ==> rescheduling (during Failed to setup proxy: Error retrieving proxy)",
     "none": "Job request OK, but no match found No match found ( 1510 : )",
     "forbidden": "Failed to get jobs Permission denied ( 13 : No access to https://dirac.example.org)",
     "away": "Failed to get jobs 503 Server Error: Service Unavailable",
-    "full": "99 MB < 2560 MB, not enough local disk space available, exiting",
     "reworded": "a message that no wrapper knows",
+}
+DIRAC_OTHER_LINES = {
+    "good-in-apptainer": "None/[1]JobWrapper INFO: Final job status Done ; Execution Complete",
+    "unreported": "None/[1]JobWrapper INFO: Final job status Failed ; Failed sending requests",
+    "job-output": "step 1: Final job status Done, Exit status:0",
+    "no-socket": "Issue getting socket: ('dips', 'dirac.example.org', 9135) [Errno 111] Connection refused",
+    "full": "ERROR [CheckWorkerNode] 99 MB < 2560 MB, not enough local disk space available, exiting",
 }
 
 
@@ -77,12 +87,14 @@ def dirac(step):
         log(f" Control dir: {control}")
         with urlopen(f"{os.environ['JOBFEATURES']}/allocated_cpu") as file:  # noqa: S310 (as the pilot does)
             (OUTPUTS / "processors").write_bytes(file.read())
-    if step != "wait":
+    if step == "wait":
+        (OUTPUTS / "waiting").touch()
+        while not (control / "stop_agent").exists():
+            time.sleep(0.05)  # between two looks: the real job agent polls this file too
+    elif step in DIRAC_LOG:
         log(DIRAC_LOG[step])
-        return
-    (OUTPUTS / "waiting").touch()
-    while not (control / "stop_agent").exists():
-        time.sleep(0.05)  # between two looks: the real job agent polls this file too
+    else:
+        print(DIRAC_OTHER_LINES[step], flush=True)
 
 
 def main(name, *steps):

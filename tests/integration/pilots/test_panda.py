@@ -12,7 +12,6 @@ JOB_RUNS = "payload execution command"
 
 def _use_only_a_token(example, token):
     example.replace("user_data_proxy = true\n", "")
-    example.uncomment("user_data_option_token_origin")
     example.use_token(token)
 
 
