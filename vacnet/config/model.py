@@ -465,7 +465,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def host_repositories(self) -> tuple[str, ...]:
         """The CernVM-FS repositories that its machines use from the host. VMs mount their own."""
-        return () if self.machine_model is Model.VM else self.cvmfs_repositories
+        return () if KIND_OF_MODEL[self.machine_model] == "VM" else self.cvmfs_repositories
 
     @property
     def slots_each(self) -> int:

@@ -98,9 +98,7 @@ SCOPES: Mapping[str, Scope] = {
     "exit_codes": Scope(_NOT_VM, instead={Engine.VM: "have the machine write a shutdown message"}),
     "mounts": Scope(not_in_cloud=(*_CONTAINERS, Engine.VM)),
     "tmp_binds": Scope(_CONTAINERS, instead={Engine.PROCESS: "list writable directories in mounts"}),
-    "cvmfs_repositories": Scope(
-        not_in_cloud=_VM, need=Need(lambda target: target.host_repositories, "if `machine_model` is `vm`")
-    ),
+    "cvmfs_repositories": Scope(_NOT_VM, instead={Engine.VM: "a virtual machine mounts its own"}),
     "root_device": Scope(_VM, not_in_cloud=_VM),
     "scratch_device": Scope(
         _VM,

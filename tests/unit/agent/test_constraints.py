@@ -124,6 +124,9 @@ def _unmet(target, facts):
         (Model.PROCESS, ("b.example.org",), False),
         (Model.PROCESS, ("c.example.org",), True),
         (Model.VM, ("a.example.org",), False),
+        (Model.VM_RAW, ("a.example.org",), False),
+        (Model.CERNVM3, ("a.example.org",), False),
+        (Model.CERNVM4, ("a.example.org",), False),
     ],
 )
 def test_a_repository_that_hangs_or_is_unknown_keeps_only_those_from_starting_that_see_it(

@@ -199,6 +199,11 @@ def test_cvmfs_and_kvm_are_checked_only_if_a_target_needs_them(tmp_path):
     assert not _about("kvm", _check(tmp_path, {}, _target()))
 
 
+@pytest.mark.parametrize("model", [Model.CERNVM3, Model.CERNVM4, Model.VM_RAW])
+def test_a_virtual_machine_needs_no_repository_on_the_host(tmp_path, model):
+    assert not _about("cvmfs", _check(tmp_path, {}, _target(model, "mounts.example.org")))
+
+
 @pytest.mark.parametrize(
     ("flags", "wanted", "expected"),
     [

@@ -46,11 +46,7 @@ USED_BY = {
     "container_command": ("'/run'", "process docker apptainer", "docker apptainer"),
     "exit_codes": ("{ 3 = 300 }", "process docker apptainer", "docker apptainer"),
     "tmp_binds": ("['/scratch']", "docker apptainer", "docker apptainer"),
-    "cvmfs_repositories": (
-        "['a.cern.ch']",
-        "process docker apptainer vm-raw cernvm3 cernvm4",
-        "docker apptainer",
-    ),
+    "cvmfs_repositories": ("['a.cern.ch']", "process docker apptainer", "docker apptainer"),
     "root_device": ("'hda'", VMS, ""),
     "scratch_device": ("'hdb'", "vm-raw", ""),
     "image_sha256": (f"'{'a' * 64}'", VMS, VMS),
