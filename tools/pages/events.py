@@ -85,6 +85,7 @@ WORDS: Mapping[str, str] = {
     "libvirt.means": "This event shows libvirt's version, and whether KVM works.",
     "libvirt.network": "vacnet started or repaired its network or dnsmasq, or reconnected machines.",
     "libvirt.resumed": "vacnet resumed a virtual machine that was paused because the disk was full.",
+    "libvirt.screen-not-kept": "A virtual machine is stopped for a fault without a picture of its screen.",
     "libvirt.stuck": "vacnet is stopping a virtual machine that cannot continue. The event shows why.",
     "libvirt.unmeasured": "The resource use of virtual machines could not be measured at the moment.",
     "libvirt.unserved": "The metadata service cannot serve a virtual machine that was started earlier.",

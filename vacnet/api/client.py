@@ -55,6 +55,7 @@ from vacnet.api.answers import (
 )
 from vacnet.api.output import Output, decode_output
 from vacnet.api.rollouts import RestartOrder, RestartState, SpaceRollout
+from vacnet.api.screen import Screen
 from vacnet.api.timeline import Timeline
 from vacnet.exits import Exit
 from vacnet.paths import exists
@@ -232,6 +233,14 @@ class Client:
         """
         path = f"/v1/machines/{quote(machine, safe='')}/log"
         return self.fetch(_with_query(path, _log_query(tail, since, follow=follow)), endless=follow)
+
+    def screen(self, machine: str) -> Screen:
+        """Return whether there is a picture of a machine's screen."""
+        return self._get(f"/v1/machines/{quote(machine, safe='')}/screen", Screen)
+
+    def screen_picture(self, machine: str) -> bytes:
+        """Return that picture, as PNG."""
+        return _joined(self.fetch(f"/v1/machines/{quote(machine, safe='')}/screen.png"))
 
     def output(
         self, target: str, *, tail: int | None = None, since: int = 0, follow: bool = False

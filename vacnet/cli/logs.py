@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
 from fnmatch import fnmatchcase
+from pathlib import Path
 from typing import Annotated, Literal, TypeVar
 
 import msgspec
@@ -23,6 +24,7 @@ from vacnet.cli.app import FACTORY, LOCAL, MACHINE, TARGET, FactoryOptions
 from vacnet.cli.hosts.reach import client_of
 from vacnet.cli.lists import REMOTE_ANSWER_SECONDS
 from vacnet.cli.orders import check_machine_name
+from vacnet.cli.screen import save_screen, screen_note
 from vacnet.cli.target_logs import TOO_OLD, TargetLogs, for_terminal, lacks_target
 from vacnet.command_errors import CommandError, UsageError, suggest, suggest_similar
 from vacnet.console.machines import event_line
@@ -72,6 +74,7 @@ def logs(
     follow: Annotated[bool, Parameter(name=["--follow", "-f"])] = False,
     tail: Annotated[int | None, Parameter(validator=Number(gte=0))] = None,
     full: bool = False,
+    screen: Path | None = None,
     factory: Annotated[str | None, FACTORY] = None,
     options: FactoryOptions = LOCAL,
 ) -> int:
@@ -96,10 +99,15 @@ def logs(
         follow: Keep showing new lines until you press Ctrl-C, or a single worker ends.
         tail: Show only this many of the last events, or of the last lines of each worker.
         full: Do not shorten long events.
+        screen: Instead of showing a virtual machine's output, save its screen in this file, as PNG.
         factory: Use the factory of another host, through your own ssh login.
         options: Whom to ask and how to print.
     """
     _check_choice(machine, target, factory, space=space)
+    if screen is not None:
+        if since or follow or tail is not None or options.json:
+            raise UsageError("usage.conflict", "use --screen without --since, --follow, --tail and --json")
+        return _save_screen(machine, screen, factory, options, space=space)
     if tail == 0 and not follow:
         raise UsageError(NOTHING_TO_SHOW)
     name = machine or target
@@ -126,6 +134,17 @@ def _check_choice(machine: str | None, target: str | None, factory: str | None, 
         raise UsageError("usage.needs-option", "--space needs --target", "`vacnet targets` lists the names")
 
 
+def _save_screen(
+    machine: str | None, file: Path, factory: str | None, options: FactoryOptions, *, space: bool
+) -> int:
+    if machine is None or space:
+        remedy = "name it as `vacnet machines` does, and its host with --factory"
+        raise UsageError("usage.needs-option", "--screen needs a single virtual machine", remedy)
+    with client_of(factory, options, ("logs", machine, "--screen", str(file))) as client:
+        save_screen(client, machine, file)
+    return Exit.OK
+
+
 def _show_machine_or_target(name: str, wanted: TargetLogs, factory: str | None) -> int:
     try:
         return _show_machine(name, wanted, factory)
@@ -146,8 +165,15 @@ def _show_machine_or_target(name: str, wanted: TargetLogs, factory: str | None) 
 def _show_machine(machine: str, wanted: TargetLogs, factory: str | None) -> int:
     message = f"{machine} has written {'no new output' if wanted.tail == 0 or wanted.since else 'no output'}"
     with client_of(factory, wanted.options, ("logs", machine)) as client:
+        # The note also comes first, because a guest that hangs never ends the log that is followed.
+        first_note = screen_note(client, machine, factory, wanted.options) if wanted.follow else ""
+        if first_note:
+            output.print_message(first_note)
         chunks = client.log(machine, tail=wanted.tail, since=wanted.since, follow=wanted.follow)
         _print_log(machine, _explain_if_empty(chunks, lambda: message), wanted.options)
+        if (note := screen_note(client, machine, factory, wanted.options)) not in {"", first_note}:
+            sys.stdout.flush()
+            output.print_message(note)
     return Exit.OK
 
 

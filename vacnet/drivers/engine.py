@@ -334,7 +334,7 @@ class EngineDriver(ABC, Generic[Obj]):
     async def ask_to_leave(self, _machine_id: str, /) -> None:
         """Do nothing: only engines that can signal a worker run those that stay."""
 
-    async def cancel_stop(self, _machine_id: str) -> None:
+    async def cancel_stop(self, _machine_id: str, /) -> None:
         """Do nothing: the engine has only passed on a signal, and it is `stop` that kills."""
 
     async def _has_ended(self, obj: Obj, seconds: float) -> bool:

@@ -180,7 +180,7 @@ class Driver(Protocol):
         Neither another call nor `stop` sends a second signal. A restarted factory has to call this again.
         """
 
-    async def cancel_stop(self, machine_id: str) -> None:
+    async def cancel_stop(self, machine_id: str, /) -> None:
         """Treat a machine like any other again, as far as possible, after `stop` was cancelled."""
 
     async def remove(self, machine_id: str) -> None:
@@ -225,6 +225,24 @@ class RunsChecks(Protocol):
 
         Raises:
             UnavailableError: it could not be run, through no fault of the command or the worker.
+        """
+
+
+@runtime_checkable
+class HasScreens(Protocol):
+    """A driver whose machines have screens."""
+
+    async def screen(self, machine_id: str) -> bytes:
+        """Return what a running machine shows now, as PNG.
+
+        Raises:
+            UnavailableError: the engine does not send a picture in time.
+        """
+
+    async def keep_screen(self, machine_id: str) -> None:
+        """Save that picture in the machine's directory, unless one is there. It takes a moment at most.
+
+        A failure is only logged, because the machine is about to be stopped. `cancel_stop` removes the file.
         """
 
 

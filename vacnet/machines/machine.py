@@ -37,6 +37,9 @@ IDLE_REASONS = frozenset({FOUND_NO_WORK, SPARE_NOT_NEEDED})
 """Stop reasons that no longer hold once the machine has found work."""
 VERDICT_REASONS = HEARTBEAT_REASONS | IDLE_REASONS
 """Stop reasons that say how the machine did, so only vacnet may give them. Part of the record's format."""
+DEADLINE_REASON = "its deadline has passed"
+FAULT_REASONS = HEARTBEAT_REASONS | {FOUND_NO_WORK, DEADLINE_REASON}
+"""Stop reasons that may mean that the machine hangs. A healthy one ends by itself before its deadline."""
 
 NEVER_STARTED = "factory restarted before the machine started"
 REBOOTED = "host rebooted"

@@ -247,6 +247,8 @@ TOKEN = "token"  # noqa: S105 (a file's name)
 TOKEN_VARIABLE = "BEARER_TOKEN_FILE"  # noqa: S105 (a variable's name)
 """The variable that tells payloads where their token is (WLCG Bearer Token Discovery)."""
 CONSOLE = "console.log"
+SCREEN = "screen.png"
+"""What a virtual machine showed when it was stopped for a fault."""
 EXIT = "exit"
 """How the container in a server of a cloud ended."""
 REPORTS = {"vacnet.log": CONSOLE, "vacnet.exit": EXIT}

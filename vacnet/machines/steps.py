@@ -22,12 +22,13 @@ from vacnet.machines.driver import (
     DOWNLOADING,
     PULLING,
     Driver,
+    HasScreens,
     NameTakenError,
     TryAnotherError,
     UnavailableError,
 )
 from vacnet.machines.lifecycle import State, Step
-from vacnet.machines.machine import IDLE_REASONS, Machine, MachineContext
+from vacnet.machines.machine import FAULT_REASONS, IDLE_REASONS, Machine, MachineContext
 from vacnet.machines.rows import build_finish, build_row, describe_unfinished, time_columns
 from vacnet.machines.spec import JOBOUTPUTS
 from vacnet.machines.user_data import check_program, fetch_sources, substitute
@@ -237,7 +238,7 @@ class Steps:
             return
         with suppress(OSError):  # the signal must come within the grace period
             (spec.directory / HANDLER_DUE).unlink()
-        stop = asyncio.create_task(self.driver.stop(spec.id, spec.target.grace_seconds))
+        stop = asyncio.create_task(self._stop(reason))
         try:
             while reason in IDLE_REASONS and not stop.done():
                 await asyncio.wait([stop], timeout=PROOF_SECONDS)
@@ -247,6 +248,12 @@ class Steps:
         finally:
             stop.cancel()
         self.poll_soon()
+
+    async def _stop(self, reason: str) -> None:
+        spec = self.machine.spec
+        if reason in FAULT_REASONS and isinstance(self.driver, HasScreens):
+            await self.driver.keep_screen(spec.id)  # first, because a shutdown writes over it
+        await self.driver.stop(spec.id, spec.target.grace_seconds)
 
     async def engine_cancel_stop(self) -> None:
         await self.driver.cancel_stop(self.machine.spec.id)

@@ -20,6 +20,7 @@ from vacnet.machines.driver import Driver, NoProgramError, Reaction, Unavailable
 from vacnet.machines.lifecycle import GRACE_SECONDS, Event, State, Step, Transition, fault_point, transition
 from vacnet.machines.machine import (
     CLOCK_STEP_SECONDS,
+    DEADLINE_REASON,
     IDLE_REASONS,
     NOT_FROM_POLL,
     MachineContext,
@@ -32,7 +33,6 @@ from vacnet.paths import exists
 from vacnet.problems import Problem, ProblemError
 from vacnet.record.disk_full import file_remedy
 
-DEADLINE_REASON = "its deadline has passed"
 LINGERS_REASON = "it has written its last message, but some of its processes stay"
 RETRY_SECONDS = 5.0
 """Wait before a failed step is retried."""

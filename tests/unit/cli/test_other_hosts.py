@@ -14,6 +14,7 @@ from tests.support.canned_factory import LOG, answering, answers
 from tests.unit.cli.conftest import PROGRAM
 from vacnet.api.answers import Route
 from vacnet.api.client import ClientError
+from vacnet.api.screen import Screen
 from vacnet.command_errors import UsageError
 from vacnet.site.ranges import expand
 from vacnet.site.ssh.connection import ssh_command
@@ -23,6 +24,7 @@ from vacnet.site.ssh.names import host_for
 pytestmark = pytest.mark.medium
 
 MACHINE = "vac01-03.example.org"
+PICTURE = bytes(range(256)) * 1000
 RELAY = shlex.join((sys.executable, "-c", PROGRAM, "relay"))
 
 
@@ -101,7 +103,11 @@ def here(short_path):
         f"/v1/factories/{name}/route": Route(factory=name, hosts=("far",), socket=str(there), config="/etc/b")
         for name in ("vac01", "vac09")
     }
-    with answering(there, answers()), answering(short_path / "control.sock", routes) as socket:
+    screen = {
+        f"/v1/machines/{MACHINE}/screen": Screen(factory="vac01", time=0.0, id="17_a_03", live=True),
+        "/v1/machines/17_a_03/screen.png": PICTURE,
+    }
+    with answering(there, answers() | screen), answering(short_path / "control.sock", routes) as socket:
         yield socket
 
 
@@ -110,6 +116,14 @@ def test_a_log_comes_unchanged_through_a_login_shell_that_prints_something(vacne
     done = vacnet("logs", MACHINE, "--factory", "vac01", socket=here, **path)
     assert done.returncode == 0
     assert done.stdout.encode() == LOG
+
+
+def test_the_command_that_logs_names_brings_the_screen_from_the_other_host(vacnet, ssh, here, monkeypatch):
+    path = ssh(f"exec {RELAY}")
+    monkeypatch.chdir(here.parent)
+    note = vacnet("logs", MACHINE, "--factory", "vac01", "--socket", here, **path).stderr
+    vacnet(*shlex.split(note.split("`")[1])[1:], **path)
+    assert (here.parent / "17_a_03.png").read_bytes() == PICTURE
 
 
 def test_several_requests_share_one_login(vacnet, ssh, here, tmp_path):

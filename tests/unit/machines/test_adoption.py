@@ -17,10 +17,9 @@ from vacnet.agent.starts import OPEN_TICKET
 from vacnet.gossip.rows import BackoffWindow, initial_window
 from vacnet.machines.driver import MachineStatus
 from vacnet.machines.lifecycle import State
-from vacnet.machines.machine import NEVER_STARTED, Machine
+from vacnet.machines.machine import DEADLINE_REASON, NEVER_STARTED, Machine
 from vacnet.machines.rows import build_row
 from vacnet.machines.spec import NEVER_ASKED
-from vacnet.machines.worker import DEADLINE_REASON
 from vacnet.outcomes import Kind, Message
 
 pytestmark = pytest.mark.medium

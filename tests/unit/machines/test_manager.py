@@ -17,9 +17,8 @@ from vacnet.config.model import Model, Target
 from vacnet.machines import directory, reconcile
 from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.lifecycle import GRACE_SECONDS
-from vacnet.machines.machine import AVOIDED_SECONDS, NOT_CREATED, REMOVED
+from vacnet.machines.machine import AVOIDED_SECONDS, DEADLINE_REASON, NOT_CREATED, REMOVED
 from vacnet.machines.rows import ended_machine_state
-from vacnet.machines.worker import DEADLINE_REASON
 from vacnet.outcomes import Blame, Kind, Message
 from vacnet.record.rows import NotWrittenError
 

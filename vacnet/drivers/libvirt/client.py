@@ -40,6 +40,7 @@ SLOW_THREADS = 8
 MEASURING_THREADS = 2
 PRESSING_THREADS = 4
 """If a QEMU process is stopped, it can block one of these threads until it is killed."""
+SCREEN_THREADS = 4
 KEEPALIVE_SECONDS, KEEPALIVE_COUNT = 5, 3
 """After 20 s without an answer, the connection is closed."""
 RECONNECT_SECONDS = 0.5
@@ -156,6 +157,8 @@ class LibvirtTimeouts(msgspec.Struct, frozen=True, kw_only=True):
     """Timeout for a query, which takes milliseconds on an idle host."""
     measure_seconds: float = 5.0
     """Timeout for measuring all machines, which takes milliseconds, but hangs if a QEMU is stopped."""
+    screen_seconds: float = 2.0
+    """Timeout for the picture of a screen, which takes milliseconds. It is short, because a stop waits."""
     make_seconds: float = 90.0
     """Timeout for a start, which takes 0.5 s, or most of a minute if libvirt first has to query QEMU."""
 
@@ -173,6 +176,7 @@ class LibvirtClient:
         self._slow = ConnectionPool("libvirt-make", SLOW_THREADS, self._open)
         self._measuring = ConnectionPool("libvirt-measure", MEASURING_THREADS, self._open)
         self._pressing = ConnectionPool("libvirt-press", PRESSING_THREADS, self._open)
+        self._screens = ConnectionPool("libvirt-screen", SCREEN_THREADS, self._open)
         self._slow_slots = asyncio.Semaphore(SLOW_THREADS)
 
     async def ask(self, request: Callable[[Connection], T], seconds: float = 0.0) -> T:
@@ -200,6 +204,10 @@ class LibvirtClient:
     async def send_to_qemu(self, request: Callable[[Connection], T]) -> T:
         """Send a request that a QEMU has to handle, like pressing its power button; see `ask`."""
         return await self._send(self._pressing, request, self.timeouts.make_seconds)
+
+    async def look_at_screen(self, request: Callable[[Connection], T]) -> T:
+        """Send a request for a screen, which must not take a thread from the power buttons; see `ask`."""
+        return await self._send(self._screens, request, self.timeouts.screen_seconds)
 
     async def _send(self, pool: ConnectionPool, request: Callable[[Connection], T], seconds: float) -> T:
         try:
@@ -234,7 +242,7 @@ class LibvirtClient:
 
     def close(self) -> None:
         """Close threads and connections. Results of running requests are ignored."""
-        for pool in (self._quick, self._slow, self._measuring, self._pressing):
+        for pool in (self._quick, self._slow, self._measuring, self._pressing, self._screens):
             pool.close()
 
 

@@ -187,7 +187,7 @@ def _add_devices(devices: ET.Element, plan: DomainPlan) -> None:
     _add(serial, "log", file=str(plan.spec.directory / CONSOLE), append="on")
     _add(serial, "target", port="0")
     _add(_add(devices, "rng", model="virtio"), "backend", "/dev/urandom", model="random")
-    # Nobody sees the screen, but without one the GRUB of Debian 13's images never starts the kernel.
+    # Boot loaders write only to the screen, and without one the GRUB of Debian 13 never starts the kernel.
     _add(_add(devices, "video"), "model", type="vga")
     _add(devices, "memballoon", model="none")
     _add(devices, "panic", model="isa")

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from vacnet.config.sections import LibvirtSettings
 from vacnet.config.site import Settings
+from vacnet.disk import write_atomically
 from vacnet.drivers.base import RefusalError
 from vacnet.drivers.engine import EngineDriver, Stuck, read_stuck
 from vacnet.drivers.host import QEMU, Virtualization, inspect_virtualization
@@ -41,12 +42,13 @@ from vacnet.drivers.libvirt.client import (
     LibvirtTimeouts,
 )
 from vacnet.drivers.libvirt.network import OwnNetwork, addresses_for, network_names
+from vacnet.drivers.libvirt.screen import take_picture
 from vacnet.drivers.libvirt.start import DomainStarter, MetadataClients
 from vacnet.drivers.libvirt.status import SESSION_LOGS, SYSTEM_LOGS, Domain, DomainEvidence, DomainList, State
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import Images, MachineStatus, MetadataService, UnavailableError, Usage
 from vacnet.machines.lifecycle import FIRST_REQUEST_SECONDS
-from vacnet.machines.spec import CONSOLE, NEVER_ASKED, Spec
+from vacnet.machines.spec import CONSOLE, NEVER_ASKED, SCREEN, Spec
 from vacnet.paths import exists
 from vacnet.problems import Problem
 
@@ -222,6 +224,43 @@ class LibvirtDriver(EngineDriver[Domain]):
 
     async def _clean_up(self, machine_id: str) -> None:
         await self._metadata.remove(machine_id)
+
+    # --- screens ------------------------------------------------------------------------------
+
+    async def screen(self, machine_id: str) -> bytes:
+        """Return what a running machine shows now; see `HasScreens.screen`.
+
+        Raises:
+            UnavailableError: libvirt does not send a picture in time.
+        """
+        domain = self._objects.get(machine_id) or (await self._list_objects()).get(machine_id)
+        if domain is None:
+            raise UnavailableError("screen.no-domain", f"libvirt has no domain for {machine_id}")
+        try:
+            return await self._client.look_at_screen(partial(take_picture, uuid=domain.id))
+        except RefusalError as refusal:
+            raise UnavailableError(client.explain_refusal(self._client.uri, refusal)) from refusal
+
+    async def keep_screen(self, machine_id: str) -> None:
+        """Save the screen of a machine that is about to be stopped; see `HasScreens.keep_screen`."""
+        file = self._machines / machine_id / SCREEN
+        try:
+            async with asyncio.timeout(self._client.timeouts.screen_seconds):
+                if not exists(file):  # a stop that is repeated would show the shutdown instead of the fault
+                    await asyncio.to_thread(write_atomically, file, await self.screen(machine_id), 0o600)
+        except Exception as error:  # noqa: BLE001 (nothing may prevent the stop)
+            why = "it took too long" if isinstance(error, TimeoutError) else str(error)
+            log.warning("libvirt.screen-not-kept", id=machine_id, why=why)
+
+    async def cancel_stop(self, machine_id: str) -> None:
+        """Remove the picture of a machine that had no fault after all."""
+        with suppress(OSError):
+            (self._machines / machine_id / SCREEN).unlink()
+
+    async def _end_stuck(self, obj: Domain, why: Stuck) -> None:
+        if why.failed:
+            await self.keep_screen(obj.machine_id)
+        await super()._end_stuck(obj, why)
 
     # --- status -------------------------------------------------------------------------------
 

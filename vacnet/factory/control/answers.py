@@ -54,6 +54,7 @@ from vacnet.factory.accounting_export import accounting_owner
 from vacnet.factory.control.console_log import Selection, console_pieces, without_screen_codes
 from vacnet.factory.control.machine_logs import MachineLogs, output_stream
 from vacnet.factory.control.orders import owning_factory, unknown_machine
+from vacnet.factory.control.screens import MachineScreens
 from vacnet.factory.health.conditions import DROPPED_SECONDS, conditions
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds
@@ -136,6 +137,12 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     """Returns the details of an ordered drain and of the site's downtime, or an empty string."""
     counters: Callable[[], dict[str, int]]
     started_at: float
+
+    @property
+    def screens(self) -> MachineScreens:
+        return MachineScreens(
+            agent=self.agent, manager=self.manager, record=self.record, settings=self.settings
+        )
 
     async def space(self, *, in_words: bool = False) -> SpaceState:
         """Return the space; `in_words` is for somebody who looks, and asks others about their troubles."""

@@ -138,6 +138,7 @@ class ControlServer:
         for path, answer in self._posts().items():
             application.router.add_post(path, _json(answer))
         application.router.add_get("/v1/machines/{machine}/log", self._log)
+        application.router.add_get("/v1/machines/{machine}/screen.png", self._screen)
         application.router.add_get("/v1/targets/{target}/output", self._output)
         application.router.add_get("/v1/recording", self._recording)
         return application
@@ -147,6 +148,9 @@ class ControlServer:
         return {
             "/v1/space": lambda _request: answers.space(in_words=True),
             "/v1/machines": lambda request: answers.machines(_number(request, "ended", 0, ENDED_MAX)),
+            "/v1/machines/{machine}/screen": lambda request: answers.screens.describe(
+                request.match_info["machine"]
+            ),
             "/v1/peers": lambda _request: answers.peers(),
             "/v1/events": lambda request: answers.events(
                 _number(request, "after", 0, 1 << 62), _number(request, "limit", 100, EVENTS_MAX)
@@ -253,6 +257,9 @@ class ControlServer:
         follow = bool(_number(request, "follow", 0, 1))
         log = self._answers.log(request.match_info["machine"], _selection(request), follow=follow)
         return await self._stream(request, log)
+
+    async def _screen(self, request: web.Request) -> web.StreamResponse:
+        return await self._stream(request, self._answers.screens.picture(request.match_info["machine"]))
 
     async def _output(self, request: web.Request) -> web.StreamResponse:
         follow = bool(_number(request, "follow", 0, 1))
