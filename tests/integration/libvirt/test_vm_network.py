@@ -10,9 +10,10 @@ import pytest
 
 from tests import codes
 from vacnet.drivers.libvirt import domain
+from vacnet.drivers.libvirt.addresses import network_names, network_xml
 from vacnet.drivers.libvirt.client import LibvirtClient
 from vacnet.drivers.libvirt.driver import NO_NETWORK
-from vacnet.drivers.libvirt.network import OwnNetwork, network_names, network_xml
+from vacnet.drivers.libvirt.network import OwnNetwork
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import NEVER_ASKED
 

@@ -8,13 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.unit.machines.metadata_samples import SITE, USER_DATA, resident
-from vacnet.machines.metadata_pages import (
-    NOCLOUD_FILES,
-    SEED_FILES_MAX,
-    MachineMetadata,
-    iso_image,
-    seed_disk,
-)
+from vacnet.machines.iso_image import SEED_FILES_MAX, iso_image
+from vacnet.machines.metadata_pages import NOCLOUD_FILES, MachineMetadata, seed_disk
 
 JOLIET = "-J"
 

@@ -6,9 +6,9 @@ from xml.etree import ElementTree as ET
 from tests.unit.drivers.spec_samples import sample_spec
 from vacnet.config.model import Target
 from vacnet.drivers.libvirt import domain
+from vacnet.drivers.libvirt.addresses import network_card
 from vacnet.drivers.libvirt.disks import machine_disks
 from vacnet.drivers.libvirt.domain import DomainPlan
-from vacnet.drivers.libvirt.network import network_card
 from vacnet.drivers.libvirt.status import Domain, Off, State
 from vacnet.machines.driver import DiskImage, ImageFormat
 from vacnet.machines.metadata_pages import nocloud_serial

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.drivers.libvirt_samples import off, parsed, spec_of
 from vacnet.config.model import Model
 from vacnet.drivers.libvirt import domain as libvirt_domain
-from vacnet.drivers.libvirt.network import (
+from vacnet.drivers.libvirt.addresses import (
     NUMBERS_MAX,
     NetworkNames,
     missing_hosts,

@@ -27,8 +27,8 @@ import msgspec
 
 from vacnet.drivers import base
 from vacnet.drivers.host import HostMount, host_mounts
+from vacnet.drivers.libvirt.addresses import BLOCK, METADATA_ADDRESS, PREFIX_LENGTH, Card
 from vacnet.drivers.libvirt.disks import Disk, qemu_format
-from vacnet.drivers.libvirt.network import BLOCK, METADATA_ADDRESS, PREFIX_LENGTH, Card
 from vacnet.machines.spec import CONSOLE, LABEL_PREFIX, Spec
 
 NAMESPACE = "urn:vacnet:machine:1"

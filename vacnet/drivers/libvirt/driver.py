@@ -31,6 +31,7 @@ from vacnet.drivers.base import RefusalError
 from vacnet.drivers.engine import EngineDriver, Stuck, read_stuck
 from vacnet.drivers.host import QEMU, Virtualization, inspect_virtualization
 from vacnet.drivers.libvirt import client, disks, status
+from vacnet.drivers.libvirt.addresses import addresses_for, network_names
 from vacnet.drivers.libvirt.client import (
     NO_DOMAIN,
     OPERATION_INVALID,
@@ -41,7 +42,7 @@ from vacnet.drivers.libvirt.client import (
     LibvirtClient,
     LibvirtTimeouts,
 )
-from vacnet.drivers.libvirt.network import OwnNetwork, addresses_for, network_names
+from vacnet.drivers.libvirt.network import OwnNetwork
 from vacnet.drivers.libvirt.screen import take_picture
 from vacnet.drivers.libvirt.start import DomainStarter, MetadataClients
 from vacnet.drivers.libvirt.status import SESSION_LOGS, SYSTEM_LOGS, Domain, DomainEvidence, DomainList, State

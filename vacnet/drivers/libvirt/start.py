@@ -28,17 +28,11 @@ from vacnet.config.sections import LibvirtSettings
 from vacnet.drivers.base import HangSafeReader, RefusalError, name_taken_error
 from vacnet.drivers.host import Virtualization, check_host_mounts, inspect_virtualization
 from vacnet.drivers.libvirt import disks, status
+from vacnet.drivers.libvirt.addresses import FEATURES_ADDRESS, METADATA_ADDRESS, Card, network_card
 from vacnet.drivers.libvirt.client import AS_ROOT, Connection, LibvirtClient, explain_refusal
 from vacnet.drivers.libvirt.disks import LAYOUTS, Disk
 from vacnet.drivers.libvirt.domain import DomainPlan, domain_xml
-from vacnet.drivers.libvirt.network import (
-    FEATURES_ADDRESS,
-    METADATA_ADDRESS,
-    AddressTakenError,
-    Card,
-    OwnNetwork,
-    network_card,
-)
+from vacnet.drivers.libvirt.network import AddressTakenError, OwnNetwork
 from vacnet.drivers.libvirt.status import Domain
 from vacnet.machines import directory, selinux
 from vacnet.machines.driver import (

@@ -34,6 +34,7 @@ import msgspec
 
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, PAUSED, EngineObject, Stuck
 from vacnet.drivers.libvirt import client
+from vacnet.drivers.libvirt.addresses import Card
 from vacnet.drivers.libvirt.client import ACCESS_DENIED, NO_DOMAIN, NO_METADATA, Connection, Handle
 from vacnet.drivers.libvirt.domain import (
     ADDRESS,
@@ -47,7 +48,6 @@ from vacnet.drivers.libvirt.domain import (
     machine_id_from_labels,
     read_labels,
 )
-from vacnet.drivers.libvirt.network import Card
 from vacnet.drivers.process import processes
 from vacnet.drivers.process.processes import Process
 from vacnet.machines.driver import MachineStatus, Usage
