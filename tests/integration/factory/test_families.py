@@ -3,27 +3,17 @@
 from __future__ import annotations
 
 import json
-import socket
 from collections.abc import Callable
 
 import pytest
 
 from tests.integration.factory.test_looking import vacnet
+from tests.support.ipv6 import has_ipv6
 from tools.space.space import Member, Space
 
 MakeSpace = Callable[[int], Space]
 
-
-def _has_ipv6() -> bool:
-    try:
-        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as made:
-            made.bind(("::1", 0))
-    except OSError:
-        return False
-    return True
-
-
-pytestmark = pytest.mark.skipif(not _has_ipv6(), reason="this host has no ::1")
+pytestmark = pytest.mark.skipif(not has_ipv6(), reason="this host has no ::1")
 
 
 def _listen(member: Member, *addresses: str, peer: str = "") -> None:
