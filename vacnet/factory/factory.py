@@ -41,6 +41,7 @@ from vacnet.factory.control.answers import FactoryAnswers
 from vacnet.factory.control.server import ControlServer
 from vacnet.factory.counts import Counts
 from vacnet.factory.credentials import CredentialWatch
+from vacnet.factory.cvmfs.repositories import Repositories
 from vacnet.factory.drivers import Drivers
 from vacnet.factory.event_log import EventLog
 from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers, restore
@@ -63,7 +64,6 @@ from vacnet.factory.queries.remote import CONFIG, SOCKET, QueryResponder, Remote
 from vacnet.factory.queries.space_troubles import SpaceTroubles
 from vacnet.factory.queues import QueueAsker
 from vacnet.factory.reports.reader import ReportReader
-from vacnet.factory.repositories import Repositories
 from vacnet.factory.restrictions import Restrictions, deadline_at
 from vacnet.factory.revisions.images import Images
 from vacnet.factory.revisions.rollouts import new_rollouts

@@ -1,8 +1,7 @@
 """CernVM-FS repositories are held by a child each, and those that fail are told until they answer again."""
 
 import asyncio
-import os
-import time
+import io
 from contextlib import asynccontextmanager
 
 import psutil
@@ -10,8 +9,8 @@ import pytest
 
 from tests import wording
 from tools.waiting import eventually
-from vacnet.factory import repositories
-from vacnet.factory.repositories import Repositories
+from vacnet.factory.cvmfs import repositories
+from vacnet.factory.cvmfs.repositories import Repositories
 
 pytestmark = pytest.mark.medium
 
@@ -85,15 +84,6 @@ async def test_one_that_is_missing_or_a_mere_mount_point_is_away_until_it_is_the
         await eventually(lambda: watched.code == "cvmfs.unavailable")
 
 
-async def test_one_that_could_not_get_a_file_is_away_for_a_while(tree, monkeypatch):
-    monkeypatch.setattr(repositories, "FAILED_SECONDS", 3.0)
-    async with _watching() as watched:
-        await eventually(lambda: watched.found == {NAME: None})
-        os.setxattr(tree / NAME, "user.timestamp_last_ioerr", b"%d" % time.time())
-        await eventually(lambda: watched.code == "cvmfs.unreachable")
-        await eventually(lambda: watched.found == {NAME: None})
-
-
 async def test_one_that_hangs_is_away_until_it_answers(tree, monkeypatch):
     async with _watching() as watched:
         await eventually(lambda: watched.found == {NAME: None})
@@ -114,6 +104,7 @@ class Stuck:
     """A child that hangs in the kernel: it does not answer, and a signal does not end it."""
 
     def __init__(self):
+        self.stdin = io.BytesIO()
         self.stdout = asyncio.StreamReader()
         self.gone = asyncio.Event()
         self.killed = False

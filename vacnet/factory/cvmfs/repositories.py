@@ -13,46 +13,22 @@ import asyncio
 import sys
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
+from contextlib import aclosing, suppress
 
 from vacnet.drivers.host import CVMFS, explain_repository_error
+from vacnet.factory.cvmfs.child import ATTRIBUTES, PROGRAM, parse_answer
+from vacnet.factory.cvmfs.probe import Prober
+from vacnet.factory.cvmfs.servers import ServerWatch
 from vacnet.problems import Problem
 
 CHECK_SECONDS = 15.0
 ANSWER_SECONDS = 40.0
 """How long to wait for an answer. The first one may take long, because the repository must be mounted."""
-FAILED_SECONDS = 60.0
-"""How long a repository counts as failing after a file could not be read."""
 END_SECONDS = 0.2
 """How long a stopping factory waits for a killed child, which the kernel may keep."""
 POLL_SECONDS = 1.0
 REPOSITORIES_MAX = 64
 """How many repositories are checked, each by a process of 3 MB. Others count as good."""
-
-CHILD_PROGRAM = """
-import errno, os, sys, time
-while True:
-    try:
-        os.chdir(sys.argv[1])
-        error = 0 if os.listdir() else errno.ENOENT
-    except OSError as caught:
-        os.chdir("/")
-        error = caught.errno
-    try:
-        since_failure = time.time() - int(os.getxattr(".", "user.timestamp_last_ioerr"))
-    except (OSError, ValueError):
-        since_failure = -1
-    if not error and 0 <= since_failure < float(sys.argv[3]):
-        error = errno.EIO
-    print(error, flush=True)
-    time.sleep(float(sys.argv[2]))
-"""
-"""The program of a child, which runs until nobody reads its output.
-
-An empty directory is a mount point without a repository. A client that reaches no proxy can still list files
-from its cache. So the child also reads when the client last failed to get a file ("Getting information
-through extended attributes" in the manual of CernVM-FS).
-"""
 
 
 class Repositories:
@@ -69,40 +45,42 @@ class Repositories:
         self._found: dict[str, Problem | None] = {}
 
     async def run(self) -> None:
-        async with asyncio.TaskGroup() as tasks:
+        async with aclosing(Prober()) as prober, asyncio.TaskGroup() as tasks:
             while True:
                 needed = sorted(self._find_needed())
                 self._needed = frozenset(needed[:REPOSITORIES_MAX])
                 room = REPOSITORIES_MAX - len(self._watched)  # hanging children count even if not needed
                 for name in sorted(self._needed - self._watched)[:room]:
                     self._watched.add(name)
-                    tasks.create_task(self._watch(name))
+                    tasks.create_task(self._watch(name, ServerWatch(CVMFS / name, prober)))
                 found = self._found | dict.fromkeys(needed[REPOSITORIES_MAX:])
                 self._report({name: found[name] for name in needed if name in found})
                 await asyncio.sleep(POLL_SECONDS)
 
-    async def _watch(self, name: str) -> None:
+    async def _watch(self, name: str, servers: ServerWatch) -> None:
         """Run one child after another for a repository, until it is no longer needed."""
         while name in self._needed:
             with suppress(OSError):  # the host cannot start a process at the moment
-                await self._follow_child(name)
+                await self._follow_child(name, servers)
             await asyncio.sleep(POLL_SECONDS)
         self._watched.discard(name)
         self._found.pop(name, None)
 
-    async def _follow_child(self, name: str) -> None:
+    async def _follow_child(self, name: str, servers: ServerWatch) -> None:
         """Start a child and read its answers until it has ended."""
         path = CVMFS / name
-        command = (sys.executable, "-ISc", CHILD_PROGRAM, str(path), str(CHECK_SECONDS), str(FAILED_SECONDS))
-        child = await asyncio.create_subprocess_exec(*command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL)
-        answers = child.stdout or asyncio.StreamReader()
+        command = (sys.executable, "-ISc", PROGRAM, str(path), str(CHECK_SECONDS), *ATTRIBUTES)
+        child = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=DEVNULL)
         try:
-            while name in self._needed:
+            while name in self._needed and child.stdin and child.stdout:
                 async with asyncio.timeout(ANSWER_SECONDS):
-                    answer = await answers.readline()
-                if not answer:
+                    line = await child.stdout.readline()
+                if not line.endswith(b"\n"):
                     break
-                self._found[name] = explain_repository_error(path, int(answer))
+                answer = parse_answer(line)
+                problem = explain_repository_error(path, answer.error)
+                self._found[name] = problem or await servers.check(answer, len(self._needed))
+                child.stdin.write(b"\n")  # only now, so that no answer grows old during a probe
         except TimeoutError:
             self._found[name] = Problem(
                 "cvmfs.hung",

@@ -1,0 +1,93 @@
+"""Judges a repository by whether its client can reach a server, and decides when to ask again.
+
+A client lists directories and opens cached files without any server, and one missing file is an error for it
+although all else works. So its errors are only a reason to ask at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from pathlib import Path
+
+from vacnet.drivers.host import MOUNTINFO, find_mount, parse_mounts
+from vacnet.drivers.process import processes
+from vacnet.factory.cvmfs.child import Answer
+from vacnet.factory.cvmfs.client import DIRECT, Client, parse_client
+from vacnet.factory.cvmfs.probe import Failure, Prober
+from vacnet.fetch.http import redact_url
+from vacnet.problems import Problem
+
+PAUSE_SECONDS = 15.0
+"""The longest pause between probes, for each repository of the host: the more it has, the rarer they are."""
+PAUSE_SECONDS_MAX = 300.0
+"""With this, a repository is probed about as often as its client looks for a new revision."""
+FAILING_PAUSE_SECONDS_MAX = 45.0
+RETRY_SECONDS = 2.0
+"""A probe that fails is repeated after this time, because one request may get lost."""
+
+
+class ServerWatch:
+    """Follows the servers of one repository."""
+
+    def __init__(self, path: Path, prober: Prober) -> None:
+        self._path = path
+        self._prober = prober
+        self._failure: Failure | None = None
+        self._due_at = 0.0
+        self._errors_when_good = 0
+        self._has_answered = False
+
+    async def check(self, answer: Answer, repositories: int) -> Problem | None:
+        """Probe if that is due, and return the problem. The host needs this number of `repositories`."""
+        client = parse_client(answer.attributes)
+        if client is None:
+            self._failure = None
+            return None
+        has_failed = client.errors != self._errors_when_good
+        if time.monotonic() >= self._due_at or (has_failed and self._failure is None):
+            failures = await self._probe(client, answer.directory, has_failed=has_failed)
+            if self._failure not in failures:  # each change of the warning is an event
+                self._failure = failures[0] if failures else None
+            if not failures:
+                self._errors_when_good = client.errors
+            self._due_at = time.monotonic() + self._pause(repositories)
+        return _explain(self._path, self._failure) if self._failure else None
+
+    async def _probe(self, client: Client, directory: Path, *, has_failed: bool) -> list[Failure]:
+        may_use_other_proxy = not client.lists_proxies and not has_failed
+        if may_use_other_proxy or not _has_local_client(directory):
+            return []
+        failures = await self._prober.probe(client, has_failed=has_failed)
+        if failures and client.may_be_preloaded and not self._has_answered:
+            return []
+        if failures and self._failure is None:
+            await asyncio.sleep(RETRY_SECONDS)
+            failures = await self._prober.probe(client, has_failed=has_failed)
+        if not failures:
+            self._has_answered = True
+        return failures
+
+    def _pause(self, repositories: int) -> float:
+        limit = FAILING_PAUSE_SECONDS_MAX if self._failure else PAUSE_SECONDS_MAX
+        return min(PAUSE_SECONDS * repositories, limit) * random.uniform(0.5, 1.0)
+
+
+def _has_local_client(directory: Path) -> bool:
+    """Return True for a FUSE mount. NFS can pass on the attributes of a client on another host."""
+    mount = find_mount(directory, parse_mounts(processes.text(MOUNTINFO)))
+    return mount is not None and mount.kind.partition(".")[0] == "fuse"
+
+
+def _explain(path: Path, failure: Failure) -> Problem:
+    server = redact_url(failure.server)
+    is_direct = failure.proxy == DIRECT
+    way = "without a proxy" if is_direct else f"through the proxy {redact_url(failure.proxy)}"
+    suspects = "that server and this host's network" if is_direct else "that proxy and that server"
+    return Problem(
+        "cvmfs.unreachable",
+        f"{path} cannot be downloaded: asking {server} {way} failed because {failure.reason}",
+        f"check {suspects}, and any others that `cvmfs_config showconfig {path.name}` lists as "
+        "CVMFS_SERVER_URL and CVMFS_HTTP_PROXY",
+    )
