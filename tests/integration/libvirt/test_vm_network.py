@@ -126,7 +126,7 @@ async def test_a_machine_with_a_spoofed_address_is_blocked(site):
         """
         echo "before: $(get /latest/meta-data/instance-id)"
         ip addr flush dev eth0; ip addr add 169.254.169.1/16 dev eth0
-        echo "stolen: $(wget -T 2 -q -O - $base/latest/meta-data/instance-id)"
+        echo "stolen: $(timeout 2 wget -q -O - $base/latest/meta-data/instance-id)"
         """
     )
     await driver.start(spec)
