@@ -83,7 +83,7 @@ WORDS: Mapping[str, str] = {
     "libvirt.kvm-unreadable": "QEMU's user has no permission to open `/dev/kvm`. The event shows the fix.",
     "libvirt.lost-qemu-ended": "vacnet killed the QEMU process of a machine that libvirt had lost track of.",
     "libvirt.means": "This event shows libvirt's version, and whether KVM works.",
-    "libvirt.network": "vacnet started or repaired its network or dnsmasq, or reconnected machines.",
+    "libvirt.network": "vacnet started, changed or repaired its network or dnsmasq, or reconnected machines.",
     "libvirt.resumed": "vacnet resumed a virtual machine that was paused because the disk was full.",
     "libvirt.screen-not-kept": "A virtual machine is stopped for a fault without a picture of its screen.",
     "libvirt.stuck": "vacnet is stopping a virtual machine that cannot continue. The event shows why.",

@@ -276,6 +276,8 @@ class LibvirtSettings(RuntimeSettings, frozen=True, kw_only=True):
     network: Annotated[str, Setting(choice(("auto", "own", "user")))] = "auto"
     """With `own`, the factory creates its own network for virtual machines. With `user`, they use QEMU's
     user-mode networking. With `auto`, vacnet uses `own` if it works on the host."""
+    ipv6: Annotated[bool, Setting(boolean())] = False
+    """Whether new virtual machines also get [IPv6](../grid-sites/virtual-machines.md#ipv6), through NAT."""
 
 
 _NAMES = msgspec.structs.replace(

@@ -42,8 +42,8 @@ class DoctorFinding(msgspec.Struct, frozen=True, kw_only=True):
 
     about: str
     """The stable name of the check: `settings`, `key`, `host`, `clock`, `memory`, `disk`, `selinux`,
-    `cgroups`, `unit`, `shutdown`, `buffers`, `neighbours`, `cvmfs`, `process`, `project`, `factory`,
-    `sockets` or `peers`."""
+    `cgroups`, `unit`, `shutdown`, `buffers`, `neighbours`, `cvmfs`, `process`, `ipv6`, `project`,
+    `factory`, `sockets` or `peers`."""
     verdict: DoctorVerdict
     """`warning`: something works less well than it could; `bad`: something does not work."""
     words: str

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import AsyncIterator, Mapping, Sequence
+from ipaddress import IPv6Network
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
@@ -355,6 +356,9 @@ class Images(Protocol):
 HTTP_PORT = 80
 HOST_LOOPBACK = "169.254.169.254"
 """Machines in user-mode networking reach the host's 127.0.0.1 at this address."""
+IPV6_NETWORK = IPv6Network("fd76:6163:6e65::/64")
+"""The private addresses of machines with IPv6, the same on every host. The service itself has only IPv4."""
+IPV6_ROUTER = str(IPV6_NETWORK[1])
 
 
 class MetadataClient(msgspec.Struct, frozen=True, kw_only=True):
@@ -365,6 +369,8 @@ class MetadataClient(msgspec.Struct, frozen=True, kw_only=True):
     """Source address of its requests, such as ``169.254.169.3``; empty if it has its own port instead."""
     mac: str = ""
     """MAC address, such as ``56:4d:a9:fe:a9:03``; empty if unknown."""
+    ipv6: str = ""
+    """The only address in `IPV6_NETWORK` that it may use; empty if it has no fixed one."""
 
 
 def secret_path(spec: Spec) -> str:

@@ -28,7 +28,7 @@ import structlog
 from vacnet.config.model import KIND_OF_MODEL, Model
 from vacnet.config.network import Network
 from vacnet.config.text import decode_text, normalize_user_data
-from vacnet.machines.driver import MetadataClient
+from vacnet.machines.driver import IPV6_NETWORK, IPV6_ROUTER, MetadataClient
 from vacnet.machines.iso_image import iso_image
 from vacnet.machines.machine import WARNING_REPEAT_SECONDS
 from vacnet.machines.spec import (
@@ -278,12 +278,14 @@ def openstack_vendor_data(machine: MachineMetadata) -> Response:
 
 
 def openstack_network_data(machine: MachineMetadata) -> Response:
-    """Describe the machine's network: one interface with DHCP."""
+    """Describe the machine's network: one interface with DHCP, and perhaps an IPv6 address."""
     if not machine.client.mac:
         return not_found()
     link = {"id": "net0", "type": "phy", "ethernet_mac_address": machine.client.mac, "mtu": None}
-    network = {"id": "network0", "link": "net0", "network_id": "vacnet", "type": "ipv4_dhcp"}
-    return as_json({"links": [link], "networks": [network], "services": []})
+    networks = [{"id": "network0", "link": "net0", "network_id": "vacnet", "type": "ipv4_dhcp"}]
+    if machine.client.ipv6:
+        networks.append({"id": "network1", "link": "net0", "network_id": "vacnet", "type": "ipv6_slaac"})
+    return as_json({"links": [link], "networks": networks, "services": []})
 
 
 # --- NoCloud: the same four files over HTTP or on a seed disk -------------------------------------
@@ -317,16 +319,20 @@ def _nocloud_meta_data(machine: MachineMetadata) -> Response:
 
 
 def _nocloud_network_config(machine: MachineMetadata) -> Response:
-    """Configure DHCP on the machine's interface, or on any if its MAC address is unknown."""
+    """Configure DHCP on the machine's interface, or on any if its MAC address is unknown, and its IPv6."""
     if not machine.has_network:
         return _yaml({"version": 1, "config": "disabled"})
     match = {"macaddress": machine.client.mac} if machine.client.mac else {"name": "e*"}
-    return _yaml({"version": 2, "ethernets": {"net0": {"match": match, "dhcp4": True}}})
+    card: dict[str, object] = {"match": match, "dhcp4": True}
+    if machine.client.ipv6:
+        card["addresses"] = [f"{machine.client.ipv6}/{IPV6_NETWORK.prefixlen}"]
+        card["routes"] = [{"to": "::/0", "via": IPV6_ROUTER}]
+    return _yaml({"version": 2, "ethernets": {"net0": card}})
 
 
 def _nocloud_vendor_data(machine: MachineMetadata) -> Response:
     site = machine.site()
-    return Response(OK, vendor_data(site.vendor_data, admits_root=bool(site.public_key)))
+    return Response(OK, vendor_data(site.vendor_data, machine.client, admits_root=bool(site.public_key)))
 
 
 NOCLOUD_FILES: Mapping[str, Callable[[MachineMetadata], Response]] = {

@@ -10,6 +10,7 @@ import pytest
 from tests.engines.libvirtd import Libvirt
 from tests.engines.network_of import network_of
 from tests.engines.probe import probe_libvirt
+from tests.integration.libvirt.uplink import connected
 from tests.integration.libvirt.vm_site import Site
 from tests.left_out import leave_out
 
@@ -43,6 +44,12 @@ def root():
 def inside(libvirt):
     with network_of(libvirt.holder):
         yield
+
+
+@pytest.fixture
+def uplink(inside):
+    with connected() as made:
+        yield made
 
 
 @pytest.fixture

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import socket
 import subprocess
 from contextlib import contextmanager
 from pathlib import Path
@@ -9,9 +10,12 @@ from pathlib import Path
 import pytest
 
 from tests.guest.cloud import cloud_image
+from tests.integration.libvirt import ipv6_frames
+from tests.integration.libvirt.uplink import HOST_IPV6, PORT, SERVER_IPV4, SERVER_IPV6
 from tools.space import Space
 from tools.waiting import until
 from vacnet.api.answers import StopOrder
+from vacnet.machines.driver import IPV6_NETWORK
 
 pytestmark = [
     pytest.mark.slow,
@@ -36,6 +40,29 @@ bootcmd:
 WITHOUT_NETWORK = """#cloud-config
 bootcmd:
 - grep job_id /run/cloud-init/instance-data.json >/dev/console; poweroff --force
+"""
+BY_NAME = f"""#cloud-config
+bootcmd:
+- printf '%s server\\n' {SERVER_IPV4} {SERVER_IPV6} >>/etc/hosts
+- python3 -c "import urllib.request as r; r.urlopen('http://server:{PORT}/', timeout=60)"
+- poweroff --force
+"""
+"""Python tries the addresses in the order that the guest prefers."""
+WITH_RANDOM_ADDRESS = BY_NAME.replace(
+    "bootcmd:",
+    f"bootcmd:\n- ip address add {IPV6_NETWORK[0xABCD]}/64 nodad dev $(ls /sys/class/net | grep ^e)",
+)
+SENDING_FRAMES = f"""#cloud-config
+bootcmd:
+- |
+  python3 - <<END
+  import socket
+  card = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+  card.bind(("$(ls /sys/class/net | grep ^e)", 0))
+  for frame in {[frame.hex() for frame in ipv6_frames.FRAMES]}:
+      card.send(bytes.fromhex(frame))
+  END
+- poweroff --force
 """
 SETTINGS = """
 [metadata]
@@ -145,3 +172,38 @@ def test_debian_starts_its_work_with_a_seed_disk(boot, options):
 def test_debian_without_a_network_finds_its_features_on_the_seed_disk(boot):
     with boot(WITHOUT_NETWORK, target='network = "none"') as machine:
         assert f'"job_id": "{machine.state().uuid}"' in machine.log(follow=True)
+
+
+@BOTH_RELEASES
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"target": 'metadata = "seed"'}, {"runtime": 'ipv6 = true\nnetwork = "user"'}],
+    ids=["service", "seed", "user-mode"],
+)
+def test_debian_prefers_ipv6_and_reaches_a_server_through_nat(boot, uplink, options):
+    with boot(BY_NAME, **{"runtime": "ipv6 = true", **options}) as machine:
+        machine.log(follow=True)
+    assert uplink.requests == {"/": HOST_IPV6}
+
+
+def test_debian_uses_its_own_ipv6_address_although_it_has_a_random_one_too(boot, uplink):
+    with boot(WITH_RANDOM_ADDRESS, runtime="ipv6 = true") as machine:
+        machine.log(follow=True)
+    assert uplink.requests == {"/": HOST_IPV6}
+
+
+def test_forged_addresses_and_advertisements_of_a_guest_never_reach_the_bridge(boot):
+    every_protocol = 3
+    with (
+        boot(SENDING_FRAMES, runtime="ipv6 = true") as machine,
+        socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as listener,
+    ):
+        until(lambda: machine.state().state == "running", PATIENCE_SECONDS, "it is on the bridge")
+        (bridge,) = (name for _, name in socket.if_nameindex() if re.fullmatch("vn[0-9a-f]{10}", name))
+        listener.bind((bridge, every_protocol))
+        listener.settimeout(PATIENCE_SECONDS)
+        arrived, last = [], list(ipv6_frames.PASSED)[-1]
+        while last not in arrived:
+            if name := listener.recv(1 << 16).partition(ipv6_frames.MARK)[2]:
+                arrived.append(name.decode())
+    assert arrived == list(ipv6_frames.PASSED)

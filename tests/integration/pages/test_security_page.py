@@ -6,6 +6,7 @@ second is its router, and has the addresses that stand for the site and for the 
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from pathlib import Path
@@ -58,6 +59,10 @@ echo 'cgroup_controllers = []' >>/etc/libvirt/qemu.conf
 printf '[runtimes.libvirt]\nnetwork = "own"\ndomain_type = "qemu"\n' >>/etc/vacnet/vacnet.toml
 virtlogd --daemon; libvirtd --daemon
 """
+WITH_IPV6 = """
+echo 'ipv6 = true' >>/etc/vacnet/vacnet.toml
+"""
+AWAIT_IPV6 = "until ip -6 address show scope global | grep inet6 | grep -qv tentative; do sleep 1; done"
 TARGET = """
 [targets.{name}]
 target_share = 1
@@ -72,6 +77,7 @@ grace_seconds = 1
 PAYLOAD = """#!/bin/busybox sh
 tcp() {{ busybox timeout 20 busybox wget -Y off -q -O - "http://$1/" | grep -q hello; }}
 dns() {{ busybox nslookup -type=a queue.example.org "$1" | grep -q 10.0.0.5; }}
+{first}
 reached=$(for attempt in {attempts}; do $attempt && echo "$attempt"; done; echo end)
 if [ "$JOBOUTPUTS" ]; then echo "$reached" >"$JOBOUTPUTS/reached"; else echo "$reached" | put reached; fi
 exec sleep 600
@@ -135,9 +141,9 @@ def reached_by_machine(host, name, model, image):
     return report() - {"end"}
 
 
-def check_rules(host, model, image, staying, closing):
+def check_rules(host, model, image, staying, closing, first=""):
     attempts = " ".join(f"'{one}'" for one in sorted(staying | closing))
-    host.write("/etc/vacnet/files/payload", PAYLOAD.format(attempts=attempts), 0o755)
+    host.write("/etc/vacnet/files/payload", PAYLOAD.format(attempts=attempts, first=first), 0o755)
     host.start_factory()
     try:
         assert reached_by_machine(host, "before", model, image) == staying | closing
@@ -174,11 +180,32 @@ def test_docker_containers_reach_only_what_is_allowed(host, home):
 
 @engine("libvirt")
 def test_virtual_machines_reach_only_what_is_allowed(host):
-    """Their network has no IPv6. Without DHCP and the metadata service they could not report."""
+    """By default they have no IPv6. Without DHCP and the metadata service they could not report."""
     host.shell(OWN_SYS + LIBVIRT)
     staying = {one for one in OPEN if "[" not in one} | {"dns 169.254.169.253"}
     closing = {one for one in CLOSED if "[" not in one} | {"tcp 169.254.169.253:8000"}
     check_rules(host, "vm", os.environ["VACNET_TEST_GUEST"], staying, closing)
+
+
+@engine("libvirt")
+def test_virtual_machines_with_ipv6_reach_only_what_is_allowed(host):
+    host.shell(OWN_SYS + LIBVIRT + WITH_IPV6)
+    closing = CLOSED | {"tcp 169.254.169.253:8000"}
+    check_rules(host, "vm", os.environ["VACNET_TEST_GUEST"], OPEN, closing, first=AWAIT_IPV6)
+
+
+def ipv6_findings(host):
+    findings = json.loads(host.run("vacnet", "doctor", "--json").stdout)["findings"]
+    return [one["code"] for one in findings if one["about"] == "ipv6"]
+
+
+def test_doctor_says_what_the_rules_lack_for_virtual_machines_with_ipv6(host):
+    host.shell("echo [runtimes.libvirt] >>/etc/vacnet/vacnet.toml" + WITH_IPV6)
+    host.write("/etc/vacnet/conf.d/vm.toml", TARGET.format(name="vm", model="vm", image="/srv/image.tar"))
+    host.shell("vacnet files machines.nft | grep -v nd-router-solicit | nft -f -")
+    assert ipv6_findings(host) == ["ipv6.old-firewall", "ipv6.site-open"]
+    host.shell("vacnet files machines.nft | sed 's,fc00::/7,&\\, 2001:db8:1::/48,' | nft -f -")
+    assert ipv6_findings(host) == []
 
 
 def test_other_users_and_connections_to_a_machine_are_left_alone(site, host):

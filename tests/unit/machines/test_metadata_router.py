@@ -142,6 +142,15 @@ def test_networks_are_set_up_by_dhcp(told):
     assert nocloud["ethernets"]["net0"] == {"match": {"macaddress": MAC}, "dhcp4": True}
 
 
+def test_a_machine_with_ipv6_is_told_to_set_it_up(told):
+    machine = MachineMetadata(replace(told.client, ipv6="fd76:6163:6e65::7"))
+    known = json.loads(ask(machine, "/openstack/latest/network_data.json").body)
+    assert [network["type"] for network in known["networks"]] == ["ipv4_dhcp", "ipv6_slaac"]
+    card = json.loads(ask(machine, "/network-config").body)["ethernets"]["net0"]
+    assert card["addresses"] == ["fd76:6163:6e65::7/64"]
+    assert card["routes"] == [{"to": "::/0", "via": "fd76:6163:6e65::1"}]
+
+
 def test_a_machine_without_a_network_is_told_its_features_and_to_set_none_up(tmp_path):
     served = resident(tmp_path)
     target = msgspec.structs.replace(served.spec.target, network=Network.NONE)

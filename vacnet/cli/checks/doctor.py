@@ -81,7 +81,7 @@ def diagnose(
     options: FactoryOptions, on_step: Callable[[str], None] = lambda _step: None
 ) -> Iterator[Finding]:
     """Run all checks and yield their findings; `on_step` is called with the name of each step."""
-    from vacnet.cli.checks import host, project, services  # late: they import the drivers
+    from vacnet.cli.checks import host, ipv6, project, services  # late: they import the drivers
     from vacnet.cli.checks.settings import host_problems
 
     loaded = load_config(options.config)
@@ -98,11 +98,23 @@ def diagnose(
     else:
         yield from host.check_processes(settings)
         yield from services.diagnose_services(settings)
+        yield from ipv6.diagnose_ipv6(settings, _models(settings, options))
     on_step("checking the factory")
     yield from check_factory(settings, options)
     if loaded.settings is not None:
         on_step("checking the peers")
         yield from check_known_peers(loaded, options)
+
+
+def _models(settings: Settings, options: FactoryOptions) -> set[str]:
+    """Return the models of all targets. Only a running factory knows what its pipes contain."""
+    own: set[str] = {target.machine_model for target in settings.targets}
+    if not settings.pipes:
+        return own
+    try:
+        return own | {target.model for target in client_for(options).space().targets}
+    except ClientError:
+        return own.union(*(pipe.allow_machine_models for pipe in settings.pipes))
 
 
 def _factories_in_space(settings: Settings, options: FactoryOptions) -> set[str] | None:

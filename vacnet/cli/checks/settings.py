@@ -18,6 +18,7 @@ from vacnet.accounting.spool import check_benchmark
 from vacnet.cli.checks.capabilities import capabilities_for
 from vacnet.cli.checks.environment_files import check_environment_file
 from vacnet.cli.checks.gpus import check_gpus
+from vacnet.cli.checks.ipv6 import check_ipv6
 from vacnet.cli.checks.isolation import check_isolation
 from vacnet.cli.checks.mounts import check_mounts
 from vacnet.cli.checks.old_wrappers import check_old_wrapper
@@ -480,6 +481,7 @@ _HOST_CHECKS: _Checks = (
     _check_apptainer,
     _check_docker,
     _check_libvirt,
+    check_ipv6,
 )
 """For a factory whose machines run on this host."""
 _PROJECT_CHECKS: _Checks = (_check_project,)

@@ -2,7 +2,7 @@
 
 Each machine number has a fixed IP and MAC address. The MAC is ``56:4D:A9:FE:`` and the last two bytes of the
 IP address. For the first 250 machines the addresses are the same as in Vac. They are link-local (RFC 3927),
-so routers do not forward them.
+so routers do not forward them. IPv6 addresses follow from the MAC address.
 
 Sources: Vac 3, "Names and addresses"; libvirt, "Network XML format".
 """
@@ -10,9 +10,12 @@ Sources: Vac 3, "Names and addresses"; libvirt, "Network XML format".
 from __future__ import annotations
 
 import hashlib
+from ipaddress import IPv6Network
 from xml.etree import ElementTree as ET
 
 import msgspec
+
+from vacnet.machines.driver import IPV6_NETWORK, IPV6_ROUTER
 
 METADATA_ADDRESS = "169.254.169.254"
 FEATURES_ADDRESS = "169.254.169.253"
@@ -25,6 +28,12 @@ MACHINES_MIN = 250
 NAME_PREFIX = "vacnet-"
 """The start of a network's name."""
 
+_LINK_LOCAL = IPv6Network("fe80::/64")
+_LOCAL_BIT = 0x02
+_DNSMASQ = "http://libvirt.org/schemas/network/dnsmasq/1.0"
+"""The XML namespace for options that libvirt passes to dnsmasq unchanged."""
+ET.register_namespace("dnsmasq", _DNSMASQ)
+
 _ADDRESSES_PER_BLOCK = 250
 """How many of every 256 addresses machines use. The others include the two services and the broadcast."""
 _FIRST_BLOCK = 169
@@ -36,6 +45,22 @@ class Card(msgspec.Struct, frozen=True):
 
     mac: str
     address: str
+    ipv6: str = ""
+    """Its IPv6 address on the factory's own network, if it has one."""
+
+    @property
+    def link_local(self) -> str:
+        """Its link-local IPv6 address."""
+        return _eui64(_LINK_LOCAL, self.mac)
+
+    def with_ipv6(self) -> Card:
+        return Card(self.mac, self.address, _eui64(IPV6_NETWORK, self.mac))
+
+
+def _eui64(network: IPv6Network, mac: str) -> str:
+    """Return the address that a guest derives from its MAC address (RFC 4291 appendix A)."""
+    card = bytes.fromhex(mac.replace(":", ""))
+    return str(network[int.from_bytes(bytes([card[0] ^ _LOCAL_BIT]) + card[1:3] + b"\xff\xfe" + card[3:])])
 
 
 def network_card(number: int) -> Card:
@@ -67,11 +92,11 @@ def network_names(factory: str, state_directory: str) -> NetworkNames:
     return NetworkNames(f"{NAME_PREFIX}{key}", f"vn{key}")
 
 
-def network_xml(names: NetworkNames, machines: int) -> str:
+def network_xml(names: NetworkNames, machines: int, *, ipv6: bool = False) -> str:
     """Return the XML of a network that assigns addresses to the first `machines` numbers by their MACs."""
     top = ET.Element("network")
     ET.SubElement(top, "name").text = names.network
-    ET.SubElement(top, "forward", mode="nat")
+    forward = ET.SubElement(top, "forward", mode="nat")
     ET.SubElement(top, "bridge", name=names.bridge, stp="off", delay="0")
     services = ET.SubElement(top, "ip", address=FEATURES_ADDRESS, netmask=NETMASK)
     dhcp = ET.SubElement(services, "dhcp")
@@ -80,6 +105,12 @@ def network_xml(names: NetworkNames, machines: int) -> str:
         ET.SubElement(dhcp, "host", mac=card.mac, ip=card.address)
     # With a mask of /32, dnsmasq would tell machines that this is their broadcast address.
     ET.SubElement(top, "ip", address=METADATA_ADDRESS, netmask=NETMASK)
+    if ipv6:
+        ET.SubElement(forward, "nat", ipv6="yes")
+        ET.SubElement(top, "ip", family="ipv6", address=IPV6_ROUTER, prefix=str(IPV6_NETWORK.prefixlen))
+        # dnsmasq would advertise its link-local address as a name server, which machines may not use.
+        options = ET.SubElement(top, f"{{{_DNSMASQ}}}options")
+        ET.SubElement(options, f"{{{_DNSMASQ}}}option", value="dhcp-option=option6:dns-server")
     ET.indent(top)
     return ET.tostring(top, encoding="unicode") + "\n"
 
@@ -87,7 +118,7 @@ def network_xml(names: NetworkNames, machines: int) -> str:
 def missing_hosts(wanted: str, found: str) -> list[str] | None:
     """Compare two networks, and return the XML of the machines that the existing one does not know yet.
 
-    Returns None if the networks differ in anything else that matters to machines.
+    Returns None if the networks differ in anything else that matters to machines, apart from IPv6.
     """
     (places, hosts), (found_places, found_hosts) = _parse_network(wanted), _parse_network(found)
     if places != found_places:
@@ -96,10 +127,10 @@ def missing_hosts(wanted: str, found: str) -> list[str] | None:
 
 
 def _parse_network(text: str) -> tuple[list[str], dict[tuple[str, str], str]]:
-    """Return the bridges and addresses of a network, and the XML of its machines by MAC and IP address."""
+    """Return a network's bridges and IPv4 addresses, and the XML of its machines by MAC and IP address."""
     top = ET.fromstring(text)  # noqa: S314 (libvirt's own, of a network that we made)
     bridges = [bridge.get("name", "") for bridge in top.iter("bridge")]
-    addresses = [ip.get("address", "") for ip in top.iter("ip")]
+    addresses = [ip.get("address", "") for ip in top.iter("ip") if ip.get("family") != "ipv6"]
     hosts = {
         (host.get("mac", "").lower(), host.get("ip", "")): ET.tostring(host, encoding="unicode").strip()
         for host in top.iter("host")

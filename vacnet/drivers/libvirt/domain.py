@@ -29,6 +29,13 @@ from vacnet.drivers import base
 from vacnet.drivers.host import HostMount, host_mounts
 from vacnet.drivers.libvirt.addresses import BLOCK, METADATA_ADDRESS, PREFIX_LENGTH, Card
 from vacnet.drivers.libvirt.disks import Disk, qemu_format
+from vacnet.drivers.libvirt.ipv6_filter import (
+    ADDRESS_PARAMETER,
+    IPV4_FILTER,
+    IPV6_FILTER,
+    LINK_LOCAL_PARAMETER,
+)
+from vacnet.machines.driver import IPV6_NETWORK
 from vacnet.machines.spec import CONSOLE, LABEL_PREFIX, Spec
 
 NAMESPACE = "urn:vacnet:machine:1"
@@ -43,6 +50,8 @@ BOOT = LABEL_PREFIX + "boot"
 MEMORY = LABEL_PREFIX + "memory_bytes"
 ADDRESS = LABEL_PREFIX + "address"
 """The machine's address on the factory's own network."""
+IPV6 = LABEL_PREFIX + "ipv6"
+"""Its IPv6 address there, if it has one."""
 MAC = LABEL_PREFIX + "mac"
 PORT = LABEL_PREFIX + "port"
 """The machine's port at the metadata service, if it is not on the factory's own network."""
@@ -102,6 +111,8 @@ class DomainPlan(msgspec.Struct, frozen=True, kw_only=True):
     boot_id: str
     port: int = 0
     """The machine's port at the metadata service, for user-mode networking."""
+    user_ipv6: bool = False
+    """Whether user-mode networking uses our IPv6 addresses. QEMU's own are site-local, which guests avoid."""
     changes_owners: bool = True
     """True if libvirt makes QEMU's user the owner of files. In session mode there is only one user."""
     serial: str = ""
@@ -114,6 +125,8 @@ def build_labels(plan: DomainPlan) -> dict[str, str]:
     if plan.card:
         labels[MAC] = plan.card.mac
         labels |= {PORT: str(plan.port)} if plan.port else {ADDRESS: plan.card.address}
+        if plan.card.ipv6:
+            labels[IPV6] = plan.card.ipv6
     return labels
 
 
@@ -140,7 +153,7 @@ def domain_xml(plan: DomainPlan) -> str:
     if directories := host_mounts(spec.target):
         _add_directories(top, devices, directories)
     if plan.card and not plan.network:
-        _add_user_network(_add(top, f"{{{QEMU}}}commandline"), plan.card)
+        _add_user_network(_add(top, f"{{{QEMU}}}commandline"), plan.card, ipv6=plan.user_ipv6)
     ET.indent(top)
     return ET.tostring(top, encoding="unicode") + "\n"
 
@@ -233,17 +246,21 @@ def _add_bridged_card(devices: ET.Element, card: Card, network: str) -> None:
     _add(interface, "mac", address=card.mac)
     _add(interface, "source", network=network)
     _add(interface, "model", type="virtio")
-    address_filter = _add(interface, "filterref", filter="clean-traffic")
+    address_filter = _add(interface, "filterref", filter=IPV6_FILTER if card.ipv6 else IPV4_FILTER)
     _add(address_filter, "parameter", name="IP", value=card.address)
+    if card.ipv6:
+        _add(address_filter, "parameter", name=ADDRESS_PARAMETER, value=card.ipv6)
+        _add(address_filter, "parameter", name=LINK_LOCAL_PARAMETER, value=card.link_local)
     _add(interface, "port", isolated="yes")
 
 
-def _add_user_network(commandline: ET.Element, card: Card) -> None:
+def _add_user_network(commandline: ET.Element, card: Card, *, ipv6: bool) -> None:
     """Add QEMU options for a network in which the host is 169.254.169.254. libvirt has none for this."""
     block = f"{BLOCK}/{PREFIX_LENGTH}"
+    ipv6_block = f",ipv6-net={IPV6_NETWORK}" if ipv6 else ""
     for option in (
         "-netdev",
-        f"user,id=vacnet0,net={block},host={METADATA_ADDRESS},dhcpstart={card.address}",
+        f"user,id=vacnet0,net={block},host={METADATA_ADDRESS},dhcpstart={card.address}{ipv6_block}",
         "-device",
         f"virtio-net-pci,netdev=vacnet0,mac={card.mac},addr={_SLOT}",
     ):

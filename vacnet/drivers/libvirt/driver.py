@@ -78,6 +78,11 @@ def libvirt_uri(settings: LibvirtSettings) -> str:
     return settings.uri or ("qemu:///system" if os.geteuid() == 0 else "qemu:///session")
 
 
+def is_system_libvirt(settings: LibvirtSettings) -> bool:
+    """Whether we are root and use the host's libvirt, which the factory's own network requires."""
+    return os.geteuid() == 0 and "session" not in libvirt_uri(settings)
+
+
 class LibvirtDriver(EngineDriver[Domain]):
     """Runs machines as domains."""
 
@@ -113,7 +118,7 @@ class LibvirtDriver(EngineDriver[Domain]):
         self._metadata = MetadataClients(service, self._machines)
         names = network_names(factory, str(state_directory))
         self._network = OwnNetwork(self._client, names, addresses_for(processors))
-        as_root = os.geteuid() == 0 and "session" not in self._client.uri
+        as_root = is_system_libvirt(settings)
         self._starter = DomainStarter(
             self._client, settings, images, self._metadata, self._network, self._boot_id, as_root=as_root
         )
@@ -139,8 +144,10 @@ class LibvirtDriver(EngineDriver[Domain]):
             if found.closed_device:
                 log.warning("libvirt.kvm-unreadable", why=str(found.closed_device))
         await self._network.keep_dnsmasq_running()
-        on_network = (one.card for one in self._objects.values() if one.uses_own_network)
-        await self._network.keep_connected(filter(None, on_network))
+        cards = [one.card for one in self._objects.values() if one.uses_own_network and one.card]
+        await self._network.keep_connected(cards)
+        with_ipv6 = [card for card in cards if card.ipv6]
+        await self._starter.ipv6.restore(with_ipv6, is_wanted=self._starter.settings.ipv6)
 
     # --- domains ------------------------------------------------------------------------------
 

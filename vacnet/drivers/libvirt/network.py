@@ -46,7 +46,7 @@ from vacnet.drivers.libvirt.addresses import (
 )
 from vacnet.drivers.libvirt.client import Connection, LibvirtClient, load
 from vacnet.drivers.process import processes
-from vacnet.machines.driver import UnavailableError
+from vacnet.machines.driver import IPV6_ROUTER, UnavailableError
 from vacnet.paths import exists
 
 _HOST_MASK = "255.255.255.255"
@@ -65,9 +65,14 @@ def abandoned_network(bridge: str) -> str:
     ours = _BRIDGE.fullmatch(bridge)
     if not ours or _METADATA_LISTENER in processes.text("/proc/net/tcp"):
         return ""
-    ask = ["ip", "-oneline", "link", "show", "master", bridge]
-    machines = subprocess.run(ask, capture_output=True, check=False)  # noqa: S603 (a fixed command of the system)
-    return "" if machines.returncode or machines.stdout.strip() else f"{NAME_PREFIX}{ours[1]}"
+    return f"{NAME_PREFIX}{ours[1]}" if _bridged_cards(bridge) == [] else ""
+
+
+def _bridged_cards(bridge: str) -> list[str] | None:
+    """Return the interfaces that are connected to a bridge, or None if it does not exist. Blocks."""
+    ask = ["ip", "-brief", "link", "show", "master", bridge]
+    shown = subprocess.run(ask, capture_output=True, encoding="utf-8", check=False)  # noqa: S603 (a fixed command of the system)
+    return None if shown.returncode else re.findall(r"^[^\s@]+", shown.stdout, re.MULTILINE)
 
 
 class AddressTakenError(UnavailableError):
@@ -89,6 +94,15 @@ class OwnNetwork:
         """Provide addresses for more machines from the next start on. Their number never decreases."""
         if machines > self.machines:
             self.machines, self._xml = machines, network_xml(self.names, machines)
+
+    @property
+    def is_made(self) -> bool:
+        """Whether its bridge exists, and is not being changed."""
+        return self.names.bridge in psutil.net_if_addrs() and not self._lock.locked()
+
+    @property
+    def has_ipv6(self) -> bool:
+        return any(one.address == IPV6_ROUTER for one in psutil.net_if_addrs().get(self.names.bridge, ()))
 
     async def ensure(self, *, in_use: bool) -> None:
         """Create or repair the network if necessary. `in_use` means that machines of ours are using it.
@@ -122,6 +136,41 @@ class OwnNetwork:
         if done:
             log.info("libvirt.network", network=self.names.network, bridge=self.names.bridge, done=done)
 
+    async def restart(self, *, ipv6: bool) -> None:
+        """Start the network again with or without IPv6, and reconnect the machines on it.
+
+        Raises:
+            RefusalError: libvirt returned an error. If possible, the network runs without IPv6.
+            UnavailableError: libvirt did not answer, or the kernel returned an error.
+        """
+        async with self._lock:
+            await self._client.make(lambda connection: self._restart(connection, ipv6=ipv6))
+        done = "IPv6 added" if ipv6 else "IPv6 removed"
+        log.info("libvirt.network", network=self.names.network, bridge=self.names.bridge, done=done)
+
+    def _restart(self, connection: Connection, *, ipv6: bool) -> None:
+        network = connection.networkLookupByName(self.names.network)
+        taps = _bridged_cards(self.names.bridge) or []
+        self._redefine(connection, network, ipv6=ipv6)
+        network.destroy()
+        try:
+            network.create()
+        except load().libvirtError:
+            self._redefine(connection, network, ipv6=False)
+            network.create()
+            raise
+        finally:
+            if self.names.bridge in psutil.net_if_addrs():
+                for tap in taps:
+                    self._connect(tap)
+
+    def _redefine(self, connection: Connection, network: Any, *, ipv6: bool) -> None:
+        """Define what the network will be at its next start. It keeps the MAC address that machines know."""
+        top = ET.fromstring(network_xml(self.names, self.machines, ipv6=ipv6))  # noqa: S314 (our own)
+        found = ET.fromstring(network.XMLDesc(0))  # noqa: S314 (libvirt's own, of a network that we made)
+        top.extend(element for element in found if element.tag in {"uuid", "mac"})
+        connection.networkDefineXML(ET.tostring(top, encoding="unicode"))
+
     async def _remove_abandoned(self, bridge: str) -> bool:
         """Remove a bridge's network if a factory has left it behind, and return True if it was removed."""
         if not (network := await asyncio.to_thread(abandoned_network, bridge)):
@@ -140,8 +189,7 @@ class OwnNetwork:
         Raises:
             UnavailableError: libvirt cannot start it.
         """
-        is_made = self.names.bridge in psutil.net_if_addrs() and not self._lock.locked()
-        if not is_made or _DNSMASQ_LISTENER in processes.text("/proc/net/udp"):
+        if not self.is_made or _DNSMASQ_LISTENER in processes.text("/proc/net/udp"):
             return
         try:
             await self._client.ask(self._start_dnsmasq)
@@ -243,9 +291,7 @@ class OwnNetwork:
         Raises:
             UnavailableError: the kernel returned an error.
         """
-        top = ET.fromstring(self._xml)  # noqa: S314 (our own)
-        ET.SubElement(top, "uuid").text = network.UUIDString()
-        connection.networkDefineXML(ET.tostring(top, encoding="unicode"))
+        self._redefine(connection, network, ipv6=False)
         for change in (  # in this order, so that the address is never missing
             ("replace", f"{METADATA_ADDRESS}/{PREFIX_LENGTH}", "broadcast", "+"),
             ("delete", f"{METADATA_ADDRESS}/32"),

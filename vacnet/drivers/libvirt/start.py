@@ -32,6 +32,8 @@ from vacnet.drivers.libvirt.addresses import FEATURES_ADDRESS, METADATA_ADDRESS,
 from vacnet.drivers.libvirt.client import AS_ROOT, Connection, LibvirtClient, explain_refusal
 from vacnet.drivers.libvirt.disks import LAYOUTS, Disk
 from vacnet.drivers.libvirt.domain import DomainPlan, domain_xml
+from vacnet.drivers.libvirt.ipv6 import NetworkIpv6
+from vacnet.drivers.libvirt.ipv6_host import find_obstacle
 from vacnet.drivers.libvirt.network import AddressTakenError, OwnNetwork
 from vacnet.drivers.libvirt.status import Domain
 from vacnet.machines import directory, selinux
@@ -72,6 +74,7 @@ class DomainStarter:
         self._images = images
         self._metadata = metadata
         self._network = network
+        self.ipv6 = NetworkIpv6(client, network)
         self._boot_id = boot_id
         self._as_root = as_root
         self.files = HangSafeReader()
@@ -126,6 +129,8 @@ class DomainStarter:
         network = await self._ensure_network(in_use=in_use) if card else ""
         if card and not network and LAYOUTS[spec.target.machine_model].from_cd:
             raise self._no_cernvm_error()
+        if card:
+            card = await self._arrange_ipv6(card, own_network=bool(network), in_use=in_use)
         port = await self._metadata.add(spec, card, own_network=bool(network)) if card else 0
         url = loopback_url(port, spec) if port else f"http://{METADATA_ADDRESS}"
         seeded = spec.target.seeded or not network
@@ -137,6 +142,7 @@ class DomainStarter:
             network=network,
             boot_id=self._boot_id,
             port=port,
+            user_ipv6=self.settings.ipv6,
             changes_owners=bool(found.user),
             serial="" if spec.target.seeded else nocloud_serial(url),
         )
@@ -193,6 +199,23 @@ class DomainStarter:
             return ""
         return self._network.names.network
 
+    async def _arrange_ipv6(self, card: Card, *, own_network: bool, in_use: bool) -> Card:
+        """Make the network follow the setting `ipv6`, and return the card that a new machine gets.
+
+        Raises:
+            UnavailableError: the settings ask for IPv6, but it is not possible.
+        """
+        if not own_network:
+            if self.settings.ipv6 and (obstacle := await asyncio.to_thread(find_obstacle, forwards=False)):
+                raise UnavailableError(obstacle)
+            return card
+        if not self.settings.ipv6:
+            await self.ipv6.withdraw(in_use=in_use)
+            return card
+        card = card.with_ipv6()
+        await self.ipv6.provide([card], in_use=in_use)
+        return card
+
     def _no_cernvm_error(self) -> UnavailableError:
         """Return the error for a CernVM under user-mode networking, with how to get the other kind."""
         text, remedy = "CernVM images need the factory's own network", AS_ROOT
@@ -225,6 +248,10 @@ def _no_spec(home: Path) -> Problem:
     )
 
 
+def _client_on_network(spec: Spec, card: Card) -> MetadataClient:
+    return MetadataClient(spec=spec, address=card.address, mac=card.mac, ipv6=card.ipv6)
+
+
 class MetadataClients:
     """Registers machines at the metadata service."""
 
@@ -249,7 +276,7 @@ class MetadataClients:
             UnavailableError: the service cannot listen on the address or port.
         """
         if own_network:
-            self._service.add_client(MetadataClient(spec=spec, address=card.address, mac=card.mac))
+            self._service.add_client(_client_on_network(spec, card))
             for address in (METADATA_ADDRESS, FEATURES_ADDRESS):
                 await self._service.listen(address, HTTP_PORT)
         else:
@@ -259,7 +286,9 @@ class MetadataClients:
 
     def seed(self, spec: Spec, card: Card | None) -> bytes:
         """Return the content of a machine's seed disk. If it has a card, call `add` first. This blocks."""
-        return self._service.seed(MetadataClient(spec=spec, mac=card.mac if card else ""))
+        if card is None:
+            return self._service.seed(MetadataClient(spec=spec))
+        return self._service.seed(MetadataClient(spec=spec, mac=card.mac, ipv6=card.ipv6))
 
     async def restore(self, domains: Iterable[Domain]) -> list[str]:
         """Register running machines again after a restart of the factory, and return their ids."""
@@ -276,7 +305,7 @@ class MetadataClients:
             # Add all machines before the service listens, because it refuses requests of unknown machines.
             for domain, card, spec in found:
                 if not domain.has_own_port:
-                    self._service.add_client(MetadataClient(spec=spec, address=card.address, mac=card.mac))
+                    self._service.add_client(_client_on_network(spec, card))
             for domain, card, spec in found:
                 own_network, port = not domain.has_own_port, domain.metadata_port
                 try:

@@ -39,6 +39,7 @@ from vacnet.drivers.libvirt.client import ACCESS_DENIED, NO_DOMAIN, NO_METADATA,
 from vacnet.drivers.libvirt.domain import (
     ADDRESS,
     BOOT,
+    IPV6,
     KIB,
     MAC,
     MEMORY,
@@ -164,7 +165,7 @@ class Domain(EngineObject):
         """Its network card, or None if it has no network."""
         if not self.has_own_port and ADDRESS not in self.labels:
             return None
-        return Card(self.labels.get(MAC, ""), self.labels.get(ADDRESS, ""))
+        return Card(self.labels.get(MAC, ""), self.labels.get(ADDRESS, ""), self.labels.get(IPV6, ""))
 
 
 class DomainList:
