@@ -419,6 +419,26 @@ async def test_an_error_of_the_client_brings_the_next_probe_forward(tree, server
     assert verdicts.codes == [None, UNREACHABLE]
 
 
+async def test_after_an_error_of_the_client_even_a_new_copy_does_not_count(tree, server, squid):
+    client = Client(tree, [server.url], [squid.url])
+    assert await _verdict() is None
+    server.stop()
+    assert not client.can_open("new")
+    assert (await _verdict()).code == UNREACHABLE
+
+
+async def test_constant_errors_do_not_cause_constant_probes(tree, server, monkeypatch):
+    monkeypatch.setattr(servers, "PAUSE_SECONDS", 300.0)
+    monkeypatch.setattr(servers, "ERROR_PAUSE_SECONDS", 1.0)
+    client = Client(tree, [server.url])
+    async with _watching():
+        began = time.monotonic()
+        for errors in (1, 2):
+            client.set(nioerr=errors)
+            await _requests(server, 1)
+    assert time.monotonic() - began >= 1.0
+
+
 async def test_a_failing_repository_is_probed_often_on_any_host(tree, dead_server, monkeypatch):
     monkeypatch.setattr(servers, "PAUSE_SECONDS", 300.0)
     monkeypatch.setattr(servers, "FAILING_PAUSE_SECONDS_MAX", 0.1)

@@ -66,21 +66,24 @@ class Prober:
         The client never leaves a proxy that answers with server errors. But of proxies that share the load,
         it names the first, even if it uses another. So such a proxy decides only if the client `has_failed`.
         """
-        failures = await self._race(client, client.proxies[:1])
+        headers = _UNCACHED if has_failed else _RECENT  # a copy may be older than the client's error
+        failures = await self._race(client, client.proxies[:1], headers)
         is_stuck = has_failed and all(failure.keeps_proxy for failure in failures)
         if not failures or is_stuck or len(client.proxies) == 1:
             return failures
-        others = await self._race(client, client.proxies[1:])
+        others = await self._race(client, client.proxies[1:], headers)
         return failures + others if others else []
 
-    async def _race(self, client: Client, proxies: Sequence[str]) -> list[Failure]:
+    async def _race(
+        self, client: Client, proxies: Sequence[str], headers: Mapping[str, str]
+    ) -> list[Failure]:
         """Ask each server through each of these proxies, until one answers."""
         routes = [(server, proxy) for proxy in proxies for server in client.servers]
         stagger = min(STAGGER_SECONDS, SPREAD_SECONDS / len(routes))
         failures = []
         async with asyncio.TaskGroup() as group:
             tries = [
-                group.create_task(self._try(client, server, proxy, delay=number * stagger))
+                group.create_task(self._try(client, server, proxy, headers, delay=number * stagger))
                 for number, (server, proxy) in enumerate(routes)
             ]
             for next_result in asyncio.as_completed(tries):
@@ -92,13 +95,15 @@ class Prober:
                 failures.append(failure)
         return failures
 
-    async def _try(self, client: Client, server: str, proxy: str, delay: float) -> Failure | None:
+    async def _try(
+        self, client: Client, server: str, proxy: str, headers: Mapping[str, str], delay: float
+    ) -> Failure | None:
         await asyncio.sleep(delay)
         seconds = client.direct_seconds if proxy == DIRECT else client.proxy_seconds
         proxy_url = "" if proxy == DIRECT else proxy
         try:
             async with self._requests, asyncio.timeout(seconds):
-                response = await self._get_fresh(f"{server.rstrip('/')}/{MANIFEST}", proxy_url)
+                response = await self._get_fresh(f"{server.rstrip('/')}/{MANIFEST}", proxy_url, headers)
         except TimeoutError:
             return Failure(server, proxy, f"no response came within {seconds} s")
         except aiohttp.ClientHttpProxyError as error:
@@ -113,9 +118,11 @@ class Prober:
             server, proxy, status_error(response, proxy_url).problem.text, _keeps_proxy(response.status)
         )
 
-    async def _get_fresh(self, url: str, proxy_url: str) -> aiohttp.ClientResponse:
+    async def _get_fresh(
+        self, url: str, proxy_url: str, headers: Mapping[str, str]
+    ) -> aiohttp.ClientResponse:
         """Get a recent response. Squid sends an old copy if the server is away, unless that is forbidden."""
-        response = await self._get(url, proxy_url, _RECENT)
+        response = await self._get(url, proxy_url, headers)
         if parse_number(response.headers.get("Age", "")) > AGE_SECONDS_MAX:
             return await self._get(url, proxy_url, _UNCACHED)
         return response

@@ -21,7 +21,8 @@ from vacnet.factory.cvmfs.probe import Prober
 from vacnet.factory.cvmfs.servers import ServerWatch
 from vacnet.problems import Problem
 
-CHECK_SECONDS = 15.0
+CHECK_SECONDS = 3.0
+"""Short, because jobs that cannot get their files fail within a second, one after the other."""
 ANSWER_SECONDS = 40.0
 """How long to wait for an answer. The first one may take long, because the repository must be mounted."""
 END_SECONDS = 0.2

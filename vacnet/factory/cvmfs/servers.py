@@ -24,6 +24,8 @@ PAUSE_SECONDS = 15.0
 PAUSE_SECONDS_MAX = 300.0
 """With this, a repository is probed about as often as its client looks for a new revision."""
 FAILING_PAUSE_SECONDS_MAX = 45.0
+ERROR_PAUSE_SECONDS = 15.0
+"""Errors bring a probe forward only this often, because a program may try a bad file all the time."""
 RETRY_SECONDS = 2.0
 """A probe that fails is repeated after this time, because one request may get lost."""
 
@@ -36,6 +38,7 @@ class ServerWatch:
         self._prober = prober
         self._failure: Failure | None = None
         self._due_at = 0.0
+        self._errors_ignored_until = 0.0
         self._errors_when_good = 0
         self._has_answered = False
 
@@ -46,7 +49,10 @@ class ServerWatch:
             self._failure = None
             return None
         has_failed = client.errors != self._errors_when_good
-        if time.monotonic() >= self._due_at or (has_failed and self._failure is None):
+        is_urgent = has_failed and self._failure is None and time.monotonic() >= self._errors_ignored_until
+        if is_urgent:
+            self._errors_ignored_until = time.monotonic() + ERROR_PAUSE_SECONDS
+        if is_urgent or time.monotonic() >= self._due_at:
             failures = await self._probe(client, answer.directory, has_failed=has_failed)
             if self._failure not in failures:  # each change of the warning is an event
                 self._failure = failures[0] if failures else None
