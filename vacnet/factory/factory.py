@@ -189,6 +189,7 @@ class Factory:
             on_step=on_step,
             is_model_used=lambda models: not models.isdisjoint(self._targets.models()),
             is_disk_low=lambda: self._host.is_disk_low(self.settings.factory.disk_free_bytes_min),
+            repositories=self._repositories,
             prologs=self._commands.prologs,
             epilogs=self._commands.epilogs,
         )

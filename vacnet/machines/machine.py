@@ -23,7 +23,16 @@ from vacnet.config.model import Model, Proof, Target
 from vacnet.machines.driver import ImageCheck, MachineStatus, Reaction, StopSignal
 from vacnet.machines.lifecycle import Event, State
 from vacnet.machines.meter import Meter
-from vacnet.machines.spec import Clock, Epilogs, HostIdentity, LeaveRequest, Prologs, Sources, Spec
+from vacnet.machines.spec import (
+    Clock,
+    Epilogs,
+    HostIdentity,
+    LeaveRequest,
+    Prologs,
+    Repositories,
+    Sources,
+    Spec,
+)
 from vacnet.machines.user_data import TemplateValues
 from vacnet.outcomes import FOUND_NO_WORK, SIGNALS_FROM, SPARE_NOT_NEEDED, Ending, Outcome, Policy
 from vacnet.record.store import Record
@@ -408,6 +417,7 @@ class MachineContext(msgspec.Struct, kw_only=True):
     """Whether any target uses one of these models."""
     note_kills: Callable[[Machine], None] = lambda _machine: None
     """Reports what is new about a machine's stop signal and OOM kills."""
+    repositories: Repositories | None = None
     prologs: Prologs | None = None
     epilogs: Epilogs | None = None
     stop_all_reason: str = ""

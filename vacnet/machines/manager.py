@@ -43,6 +43,7 @@ from vacnet.machines.spec import (
     Epilogs,
     HostIdentity,
     Prologs,
+    Repositories,
     Sources,
     Spec,
     encode_spec,
@@ -87,6 +88,7 @@ class MachineManager:
         on_step: Callable[[str], None] = lambda _point: None,
         is_model_used: Callable[[frozenset[Model]], bool] = bool,
         is_disk_low: Callable[[], bool] = bool,
+        repositories: Repositories | None = None,
         prologs: Prologs | None = None,
         epilogs: Epilogs | None = None,
     ) -> None:
@@ -106,6 +108,7 @@ class MachineManager:
             is_model_used: whether any target uses one of these models; if none does, a missing engine is not
             reported.
             is_disk_low: whether the state directory's disk is (almost) too full to start machines.
+            repositories: is asked before each start; without it, machines start unchecked.
             prologs: runs `prolog_command`; without it, that option is ignored.
             epilogs: the same for `epilog_command`.
         """
@@ -119,6 +122,7 @@ class MachineManager:
             notify=notify,
             on_step=on_step,
             is_model_used=is_model_used,
+            repositories=repositories,
             prologs=prologs,
             epilogs=epilogs,
             started_at=clock.boottime(),

@@ -11,7 +11,7 @@ A machine has a name, ``<host>-NN.<domain>``, which a later machine with the sam
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import count
 from pathlib import Path
 from typing import Protocol
@@ -325,6 +325,13 @@ class Sources(Protocol):
 
     async def token(self, target: Target) -> bytes:
         """Get the newest bearer token for a target's machines."""
+
+
+class Repositories(Protocol):
+    """Watches the host's CernVM-FS repositories; implemented by `factory.cvmfs.repositories`."""
+
+    async def confirm(self, names: Collection[str]) -> None:
+        """Raise `UnavailableError` if one of these repositories cannot be downloaded now."""
 
 
 class Prologs(Protocol):

@@ -135,8 +135,13 @@ class Steps:
     # --- user_data and the directory ----------------------------------------------------------
 
     async def sources_fetch(self) -> None:
-        """Fetch the user_data template and the files for it, and the target's token."""
+        """Fetch the user_data template and the files for it, and the target's token.
+
+        The machine's CernVM-FS repositories are confirmed here too, because its job would fail without them.
+        """
         machine, context = self.machine, self.context
+        if context.repositories and (names := machine.spec.target.host_repositories):
+            await context.repositories.confirm(names)
         machine.user_data, machine.token = await fetch_sources(machine.spec, context.host, context.sources)
 
     async def directory_prepare(self) -> None:

@@ -22,7 +22,8 @@ import vacnet.drivers.host
 vacnet.drivers.host.CVMFS = Path({tree!r})
 from vacnet.factory.cvmfs import repositories, servers
 repositories.CHECK_SECONDS = 0.2
-servers.PAUSE_SECONDS = 0.0
+servers.PAUSE_SECONDS = {pause}
+servers.CONFIRMED_SECONDS = 0
 servers.MOUNTINFO = {mountinfo!r}
 from vacnet.cli import main
 main()
@@ -48,20 +49,40 @@ def squid() -> Iterator[Squid]:
     made.stop()
 
 
-def test_no_machine_starts_during_an_outage_and_work_resumes_after_it(
-    make_space: MakeSpace, directory: Path, server: Server, squid: Squid
-) -> None:
+def _fill_a_factory(make_space: MakeSpace, directory: Path, server: Server, squid: Squid, pause: float):
     tree = directory / "cvmfs"
     Client(tree, [server.url], [squid.url])
     (member,) = make_space(1).members
-    program = RUN.format(tree=str(tree), mountinfo=write_mountinfo(tree))
+    program = RUN.format(tree=str(tree), mountinfo=write_mountinfo(tree), pause=pause)
     member.start((sys.executable, "-c", program, "run", "--config"))
     until(lambda: len(running(member)) == 2, PATIENCE_SECONDS, "both run")
+    return member
 
+
+def _reports_outage(member) -> bool:
+    return "cvmfs.unreachable" in {one.problem.code for one in member.client().health().conditions}
+
+
+def test_no_machine_starts_between_the_start_of_an_outage_and_the_next_regular_probe(
+    make_space: MakeSpace, directory: Path, server: Server, squid: Squid
+) -> None:
+    member = _fill_a_factory(make_space, directory, server, squid, pause=300.0)
+    server.stop()
+    squid.let_pass(5)
+    for machine in running(member):
+        finish(machine)
+    until(lambda: _reports_outage(member), PATIENCE_SECONDS, "the next start notices it")
+    assert sum(one.started is not None for one in member.client().machines(ended=100).machines) == 2
+
+
+def test_no_machine_starts_during_an_outage_and_work_resumes_after_it(
+    make_space: MakeSpace, directory: Path, server: Server, squid: Squid
+) -> None:
+    member = _fill_a_factory(make_space, directory, server, squid, pause=0.0)
     server.stop()
     squid.let_pass(20)
     until(lambda: server.url in vacnet(member, "why", "worker").stdout, PATIENCE_SECONDS, "it is noticed")
-    assert "cvmfs.unreachable" in {one.problem.code for one in member.client().health().conditions}
+    assert _reports_outage(member)
     for machine in running(member):
         finish(machine)
     until(lambda: not running(member), PATIENCE_SECONDS, "both have ended")

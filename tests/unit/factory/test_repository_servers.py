@@ -10,13 +10,14 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from tests import wording
+from tests import codes, wording
 from tests.support.cvmfs import DIRECT, NAME, Client, Server, Squid, write_mountinfo
 from tests.support.ipv6 import has_ipv6
 from tests.unit.fetch.certificates import write_site
 from tools.waiting import eventually
 from vacnet.factory.cvmfs import probe, repositories, servers
 from vacnet.factory.cvmfs.repositories import Repositories
+from vacnet.machines.driver import UnavailableError
 
 pytestmark = pytest.mark.medium
 
@@ -118,6 +119,52 @@ async def _requests(service, number):
     """Wait until a server or proxy has got this many more requests."""
     wanted = len(service.requests) + number
     await eventually(lambda: len(service.requests) >= wanted, "it was asked again")
+
+
+@asynccontextmanager
+async def _watching_rarely(monkeypatch):
+    """Watch the repository, with no regular probe after the first."""
+    monkeypatch.setattr(servers, "PAUSE_SECONDS", 300.0)
+    verdicts = Verdicts()
+    watch = Repositories(lambda: (NAME,), verdicts.report)
+    running = asyncio.create_task(watch.run())
+    try:
+        await eventually(lambda: verdicts, "there is a verdict")
+        yield watch
+    finally:
+        running.cancel()
+        await asyncio.wait([running])
+
+
+# --- before a start --------------------------------------------------------------------------------------
+
+
+async def test_a_start_is_refused_although_the_proxy_has_a_recent_copy(tree, server, squid, monkeypatch):
+    Client(tree, [server.url], [squid.url])
+    async with _watching_rarely(monkeypatch) as watch:
+        server.stop()
+        squid.let_pass(3)
+        with codes.raises(UnavailableError, UNREACHABLE):
+            await watch.confirm([NAME])
+
+
+async def test_machines_that_start_together_share_one_probe(tree, server, monkeypatch):
+    Client(tree, [server.url])
+    async with _watching_rarely(monkeypatch) as watch:
+        before = len(server.requests)
+        await asyncio.gather(*(watch.confirm([NAME]) for _ in range(20)))
+    assert len(server.requests) == before + 1
+
+
+async def test_a_copy_from_before_a_failure_does_not_end_the_warning(tree, server, squid):
+    Client(tree, [server.url], [squid.url])
+    async with _watching() as verdicts:
+        squid.status = 503
+        await eventually(lambda: verdicts[-1])
+        server.stop()
+        squid.status = None
+        await _requests(squid, 10)
+    assert None not in verdicts[1:]
 
 
 # --- outages ---------------------------------------------------------------------------------------------

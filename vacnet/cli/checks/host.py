@@ -386,7 +386,7 @@ def _check_cvmfs(host: InspectedHost) -> Iterator[Finding]:
             text = f"{problem.text}, so machines that need this repository will not start"
             yield Finding(Status.CRITICAL, "cvmfs", replace(problem, text=text))
         else:
-            yield good("cvmfs.available", f"{path} is available")
+            yield good("cvmfs.available", f"{path} is mounted")
 
 
 def check_processes(settings: Settings) -> Iterator[Finding]:

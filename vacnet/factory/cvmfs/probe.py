@@ -17,8 +17,6 @@ from vacnet.fetch.http import request_problem, status_error
 from vacnet.tasks import in_own_thread
 
 MANIFEST = ".cvmfspublished"
-AGE_SECONDS_MAX = 15
-"""How old a proxy's copy may be. So a proxy asks a server four times a minute, however many hosts it has."""
 STAGGER_SECONDS = 0.5
 """How long one route is tried alone, before the next is tried as well."""
 SPREAD_SECONDS = 4.0
@@ -26,7 +24,6 @@ SPREAD_SECONDS = 4.0
 REQUESTS_MAX = 256
 """Limits the open files while a network swallows the requests of all repositories."""
 
-_RECENT = {"Cache-Control": f"max-age={AGE_SECONDS_MAX}"}
 _UNCACHED = {"Cache-Control": "no-cache", "Pragma": "no-cache"}
 _NEEDS_LOGIN = frozenset({HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN})
 _SERVER_FAULTS = frozenset({HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.TOO_MANY_REQUESTS})
@@ -60,30 +57,31 @@ class Prober:
     async def aclose(self) -> None:
         await self._session.close()
 
-    async def probe(self, client: Client, *, has_failed: bool) -> list[Failure]:
+    async def probe(self, client: Client, max_age: int, *, has_failed: bool) -> list[Failure]:
         """Return why each route failed, or nothing if the client can reach a server.
+
+        A proxy may answer with a copy that is at most `max_age` seconds old.
 
         The client never leaves a proxy that answers with server errors. But of proxies that share the load,
         it names the first, even if it uses another. So such a proxy decides only if the client `has_failed`.
         """
-        headers = _UNCACHED if has_failed else _RECENT  # a copy may be older than the client's error
-        failures = await self._race(client, client.proxies[:1], headers)
+        if has_failed:  # a copy may be older than the client's error
+            max_age = 0
+        failures = await self._race(client, client.proxies[:1], max_age)
         is_stuck = has_failed and all(failure.keeps_proxy for failure in failures)
         if not failures or is_stuck or len(client.proxies) == 1:
             return failures
-        others = await self._race(client, client.proxies[1:], headers)
+        others = await self._race(client, client.proxies[1:], max_age)
         return failures + others if others else []
 
-    async def _race(
-        self, client: Client, proxies: Sequence[str], headers: Mapping[str, str]
-    ) -> list[Failure]:
+    async def _race(self, client: Client, proxies: Sequence[str], max_age: int) -> list[Failure]:
         """Ask each server through each of these proxies, until one answers."""
         routes = [(server, proxy) for proxy in proxies for server in client.servers]
         stagger = min(STAGGER_SECONDS, SPREAD_SECONDS / len(routes))
         failures = []
         async with asyncio.TaskGroup() as group:
             tries = [
-                group.create_task(self._try(client, server, proxy, headers, delay=number * stagger))
+                group.create_task(self._try(client, server, proxy, max_age, delay=number * stagger))
                 for number, (server, proxy) in enumerate(routes)
             ]
             for next_result in asyncio.as_completed(tries):
@@ -96,14 +94,14 @@ class Prober:
         return failures
 
     async def _try(
-        self, client: Client, server: str, proxy: str, headers: Mapping[str, str], delay: float
+        self, client: Client, server: str, proxy: str, max_age: int, delay: float
     ) -> Failure | None:
         await asyncio.sleep(delay)
         seconds = client.direct_seconds if proxy == DIRECT else client.proxy_seconds
         proxy_url = "" if proxy == DIRECT else proxy
         try:
             async with self._requests, asyncio.timeout(seconds):
-                response = await self._get_fresh(f"{server.rstrip('/')}/{MANIFEST}", proxy_url, headers)
+                response = await self._get_fresh(f"{server.rstrip('/')}/{MANIFEST}", proxy_url, max_age)
         except TimeoutError:
             return Failure(server, proxy, f"no response came within {seconds} s")
         except aiohttp.ClientHttpProxyError as error:
@@ -118,14 +116,13 @@ class Prober:
             server, proxy, status_error(response, proxy_url).problem.text, _keeps_proxy(response.status)
         )
 
-    async def _get_fresh(
-        self, url: str, proxy_url: str, headers: Mapping[str, str]
-    ) -> aiohttp.ClientResponse:
+    async def _get_fresh(self, url: str, proxy_url: str, max_age: int) -> aiohttp.ClientResponse:
         """Get a recent response. Squid sends an old copy if the server is away, unless that is forbidden."""
-        response = await self._get(url, proxy_url, headers)
-        if parse_number(response.headers.get("Age", "")) > AGE_SECONDS_MAX:
-            return await self._get(url, proxy_url, _UNCACHED)
-        return response
+        if max_age:
+            response = await self._get(url, proxy_url, {"Cache-Control": f"max-age={max_age}"})
+            if parse_number(response.headers.get("Age", "")) <= max_age:
+                return response
+        return await self._get(url, proxy_url, _UNCACHED)
 
     async def _get(self, url: str, proxy_url: str, headers: Mapping[str, str]) -> aiohttp.ClientResponse:
         """Get a response without its body. A redirect is an answer, and is not followed."""

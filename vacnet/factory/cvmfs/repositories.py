@@ -19,6 +19,7 @@ from vacnet.drivers.host import CVMFS, explain_repository_error
 from vacnet.factory.cvmfs.child import ATTRIBUTES, PROGRAM, parse_answer
 from vacnet.factory.cvmfs.probe import Prober
 from vacnet.factory.cvmfs.servers import ServerWatch
+from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
 CHECK_SECONDS = 3.0
@@ -42,7 +43,7 @@ class Repositories:
         self._find_needed = needed
         self._report = report
         self._needed: frozenset[str] = frozenset()
-        self._watched: set[str] = set()
+        self._watched: dict[str, ServerWatch] = {}
         self._found: dict[str, Problem | None] = {}
 
     async def run(self) -> None:
@@ -51,12 +52,25 @@ class Repositories:
                 needed = sorted(self._find_needed())
                 self._needed = frozenset(needed[:REPOSITORIES_MAX])
                 room = REPOSITORIES_MAX - len(self._watched)  # hanging children count even if not needed
-                for name in sorted(self._needed - self._watched)[:room]:
-                    self._watched.add(name)
-                    tasks.create_task(self._watch(name, ServerWatch(CVMFS / name, prober)))
+                for name in sorted(self._needed - self._watched.keys())[:room]:
+                    self._watched[name] = ServerWatch(CVMFS / name, prober)
+                    tasks.create_task(self._watch(name, self._watched[name]))
                 found = self._found | dict.fromkeys(needed[REPOSITORIES_MAX:])
                 self._report({name: found[name] for name in needed if name in found})
                 await asyncio.sleep(POLL_SECONDS)
+
+    async def confirm(self, names: Collection[str]) -> None:
+        """Ask the servers of these repositories again, because an outage may have begun since the last probe.
+
+        Raises:
+            UnavailableError: one of them cannot be downloaded.
+        """
+        watches = {name: self._watched[name] for name in names if name in self._watched}
+        await asyncio.gather(*(servers.confirm() for servers in watches.values()))
+        for name, servers in watches.items():
+            if problem := servers.problem:
+                self._found[name] = problem
+                raise UnavailableError(problem)
 
     async def _watch(self, name: str, servers: ServerWatch) -> None:
         """Run one child after another for a repository, until it is no longer needed."""
@@ -64,7 +78,7 @@ class Repositories:
             with suppress(OSError):  # the host cannot start a process at the moment
                 await self._follow_child(name, servers)
             await asyncio.sleep(POLL_SECONDS)
-        self._watched.discard(name)
+        del self._watched[name]
         self._found.pop(name, None)
 
     async def _follow_child(self, name: str, servers: ServerWatch) -> None:
@@ -80,7 +94,9 @@ class Repositories:
                     break
                 answer = parse_answer(line)
                 problem = explain_repository_error(path, answer.error)
-                self._found[name] = problem or await servers.check(answer, len(self._needed))
+                if problem is None:
+                    await servers.check(answer, len(self._needed))
+                self._found[name] = problem or servers.problem
                 child.stdin.write(b"\n")  # only now, so that no answer grows old during a probe
         except TimeoutError:
             self._found[name] = Problem(

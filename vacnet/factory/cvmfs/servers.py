@@ -26,6 +26,10 @@ PAUSE_SECONDS_MAX = 300.0
 FAILING_PAUSE_SECONDS_MAX = 45.0
 ERROR_PAUSE_SECONDS = 15.0
 """Errors bring a probe forward only this often, because a program may try a bad file all the time."""
+AGE_SECONDS_MAX = 15
+"""How old a proxy's copy may be. So a proxy asks a server four times a minute, however many hosts it has."""
+CONFIRMED_SECONDS = 1
+"""Machines that start within this time share one probe, and a proxy's copy may be only this old."""
 RETRY_SECONDS = 2.0
 """A probe that fails is repeated after this time, because one request may get lost."""
 
@@ -36,48 +40,72 @@ class ServerWatch:
     def __init__(self, path: Path, prober: Prober) -> None:
         self._path = path
         self._prober = prober
+        self._probing = asyncio.Lock()
+        self._client: Client | None = None
+        self._directory = path
+        self._repositories = 1
         self._failure: Failure | None = None
+        self._confirmed_until = 0.0
         self._due_at = 0.0
         self._errors_ignored_until = 0.0
         self._errors_when_good = 0
         self._has_answered = False
 
-    async def check(self, answer: Answer, repositories: int) -> Problem | None:
-        """Probe if that is due, and return the problem. The host needs this number of `repositories`."""
-        client = parse_client(answer.attributes)
-        if client is None:
-            self._failure = None
-            return None
-        has_failed = client.errors != self._errors_when_good
-        is_urgent = has_failed and self._failure is None and time.monotonic() >= self._errors_ignored_until
-        if is_urgent:
-            self._errors_ignored_until = time.monotonic() + ERROR_PAUSE_SECONDS
-        if is_urgent or time.monotonic() >= self._due_at:
-            failures = await self._probe(client, answer.directory, has_failed=has_failed)
-            if self._failure not in failures:  # each change of the warning is an event
-                self._failure = failures[0] if failures else None
-            if not failures:
-                self._errors_when_good = client.errors
-            self._due_at = time.monotonic() + self._pause(repositories)
+    @property
+    def problem(self) -> Problem | None:
         return _explain(self._path, self._failure) if self._failure else None
 
-    async def _probe(self, client: Client, directory: Path, *, has_failed: bool) -> list[Failure]:
+    async def check(self, answer: Answer, repositories: int) -> None:
+        """Probe if that is due. The host needs this number of `repositories`."""
+        async with self._probing:
+            self._client = parse_client(answer.attributes)
+            self._directory = answer.directory
+            self._repositories = repositories
+            if self._client is None:
+                self._failure = None
+                return
+            has_failed = self._client.errors != self._errors_when_good
+            is_urgent = has_failed and not self._failure and time.monotonic() >= self._errors_ignored_until
+            if is_urgent:
+                self._errors_ignored_until = time.monotonic() + ERROR_PAUSE_SECONDS
+            if is_urgent or time.monotonic() >= self._due_at:
+                # A proxy's copy from before a failure must not end the warning.
+                await self._judge(self._client, 0 if self._failure else AGE_SECONDS_MAX)
+
+    async def confirm(self) -> None:
+        """Probe for a machine that is about to start, unless that was just done for another."""
+        asked_at = time.monotonic()
+        async with self._probing:
+            if self._client and not self._failure and asked_at >= self._confirmed_until:
+                self._confirmed_until = time.monotonic() + CONFIRMED_SECONDS
+                await self._judge(self._client, CONFIRMED_SECONDS)
+
+    async def _judge(self, client: Client, max_age: int) -> None:
+        failures = await self._probe(client, max_age)
+        if self._failure not in failures:  # each change of the warning is an event
+            self._failure = failures[0] if failures else None
+        if not failures:
+            self._errors_when_good = client.errors
+        self._due_at = time.monotonic() + self._pause()
+
+    async def _probe(self, client: Client, max_age: int) -> list[Failure]:
+        has_failed = client.errors != self._errors_when_good
         may_use_other_proxy = not client.lists_proxies and not has_failed
-        if may_use_other_proxy or not _has_local_client(directory):
+        if may_use_other_proxy or not _has_local_client(self._directory):
             return []
-        failures = await self._prober.probe(client, has_failed=has_failed)
+        failures = await self._prober.probe(client, max_age, has_failed=has_failed)
         if failures and client.may_be_preloaded and not self._has_answered:
             return []
         if failures and self._failure is None:
             await asyncio.sleep(RETRY_SECONDS)
-            failures = await self._prober.probe(client, has_failed=has_failed)
+            failures = await self._prober.probe(client, max_age, has_failed=has_failed)
         if not failures:
             self._has_answered = True
         return failures
 
-    def _pause(self, repositories: int) -> float:
+    def _pause(self) -> float:
         limit = FAILING_PAUSE_SECONDS_MAX if self._failure else PAUSE_SECONDS_MAX
-        return min(PAUSE_SECONDS * repositories, limit) * random.uniform(0.5, 1.0)
+        return min(PAUSE_SECONDS * self._repositories, limit) * random.uniform(0.5, 1.0)
 
 
 def _has_local_client(directory: Path) -> bool:
