@@ -108,7 +108,7 @@ class MachineManager:
             is_model_used: whether any target uses one of these models; if none does, a missing engine is not
             reported.
             is_disk_low: whether the state directory's disk is (almost) too full to start machines.
-            repositories: is asked before each start; without it, machines start unchecked.
+            repositories: confirms a machine's CernVM-FS repositories; without it, they are not checked.
             prologs: runs `prolog_command`; without it, that option is ignored.
             epilogs: the same for `epilog_command`.
         """

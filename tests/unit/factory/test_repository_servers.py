@@ -286,6 +286,33 @@ async def test_a_proxy_that_reaches_no_server_decides_once_the_client_has_failed
     assert verdicts.codes == [None, UNREACHABLE]
 
 
+async def test_a_client_that_is_stuck_with_a_proxy_that_it_does_not_name_is_reported(tree, server, start):
+    named = start(Squid)
+    used = start(Squid)
+    used.status = 503
+    client = Client(tree, [server.url], [used.url, named.url])
+    client.set(proxy=named.url)
+    async with _watching() as verdicts:
+        assert not client.can_open("new")
+        await eventually(lambda: verdicts[-1])
+    assert used.origin in verdicts[-1].text
+
+
+async def test_one_error_is_not_blamed_for_ever_on_a_proxy_that_the_client_does_not_use(
+    tree, server, start, monkeypatch
+):
+    monkeypatch.setattr(servers, "SUSPICION_SECONDS", 2.0)
+    named = start(Squid)
+    used = start(Squid)
+    named.status = 503
+    client = Client(tree, [server.url], [used.url, named.url])
+    client.set(proxy=named.url)
+    assert not client.can_open("lost")
+    async with _watching() as verdicts:
+        await eventually(lambda: verdicts[-1] is None, "the suspicion has ended")
+    assert verdicts.codes == [UNREACHABLE, None]
+
+
 async def test_a_client_that_names_one_proxy_of_several_is_good_until_it_fails(tree, server, dead_squid):
     client = Client(tree, [server.url], [dead_squid.url])
     client.protect("proxy_list")

@@ -25,7 +25,7 @@ _NUMBER = re.compile(r"[0-9]{1,18}")
 
 
 class Client(msgspec.Struct, frozen=True, kw_only=True):
-    """The ways on which a client downloads."""
+    """The servers and proxies from which a client downloads."""
 
     servers: tuple[str, ...]
     """The repository's URL on each server."""

@@ -6,6 +6,7 @@ import asyncio
 import socket
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
+from itertools import chain
 
 import aiohttp
 import msgspec
@@ -57,22 +58,28 @@ class Prober:
     async def aclose(self) -> None:
         await self._session.close()
 
-    async def probe(self, client: Client, max_age: int, *, has_failed: bool) -> list[Failure]:
+    async def probe(self, client: Client, max_age: int) -> list[Failure]:
         """Return why each route failed, or nothing if the client can reach a server.
 
         A proxy may answer with a copy that is at most `max_age` seconds old.
-
-        The client never leaves a proxy that answers with server errors. But of proxies that share the load,
-        it names the first, even if it uses another. So such a proxy decides only if the client `has_failed`.
         """
-        if has_failed:  # a copy may be older than the client's error
-            max_age = 0
         failures = await self._race(client, client.proxies[:1], max_age)
-        is_stuck = has_failed and all(failure.keeps_proxy for failure in failures)
-        if not failures or is_stuck or len(client.proxies) == 1:
+        if not failures or len(client.proxies) == 1:
             return failures
         others = await self._race(client, client.proxies[1:], max_age)
         return failures + others if others else []
+
+    async def probe_each_proxy(self, client: Client) -> list[Failure]:
+        """Probe for a client that has just failed, and also return the failures of a proxy that may hold it.
+
+        The client never leaves a proxy that answers with server errors. Of proxies that share the load, it
+        names the first even if it uses another, so any of them may be the cause.
+        """
+        by_proxy = await asyncio.gather(*(self._race(client, [proxy], 0) for proxy in client.proxies))
+        for failures in by_proxy:
+            if failures and all(failure.keeps_proxy for failure in failures):
+                return failures
+        return list(chain.from_iterable(by_proxy)) if all(by_proxy) else []
 
     async def _race(self, client: Client, proxies: Sequence[str], max_age: int) -> list[Failure]:
         """Ask each server through each of these proxies, until one answers."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
+from functools import partial
 from pathlib import Path
 
 from vacnet.drivers.host import MOUNTINFO, find_mount, parse_mounts
@@ -27,9 +28,12 @@ FAILING_PAUSE_SECONDS_MAX = 45.0
 ERROR_PAUSE_SECONDS = 15.0
 """Errors bring a probe forward only this often, because a program may try a bad file all the time."""
 AGE_SECONDS_MAX = 15
-"""How old a proxy's copy may be. So a proxy asks a server four times a minute, however many hosts it has."""
+"""How old a proxy's copy may be for a regular probe, so that many hosts share one request to the server."""
 CONFIRMED_SECONDS = 1
 """Machines that start within this time share one probe, and a proxy's copy may be only this old."""
+SUSPICION_SECONDS = 600.0
+"""How long an error may be blamed on one bad proxy among good ones. A client that is stuck with that proxy
+fails again within this time, when it looks for a new revision."""
 RETRY_SECONDS = 2.0
 """A probe that fails is repeated after this time, because one request may get lost."""
 
@@ -49,6 +53,8 @@ class ServerWatch:
         self._due_at = 0.0
         self._errors_ignored_until = 0.0
         self._errors_when_good = 0
+        self._errors_seen = 0
+        self._suspicious_until = 0.0
         self._has_answered = False
 
     @property
@@ -64,6 +70,9 @@ class ServerWatch:
             if self._client is None:
                 self._failure = None
                 return
+            if self._client.errors != self._errors_seen:
+                self._errors_seen = self._client.errors
+                self._suspicious_until = time.monotonic() + SUSPICION_SECONDS
             has_failed = self._client.errors != self._errors_when_good
             is_urgent = has_failed and not self._failure and time.monotonic() >= self._errors_ignored_until
             if is_urgent:
@@ -93,12 +102,16 @@ class ServerWatch:
         may_use_other_proxy = not client.lists_proxies and not has_failed
         if may_use_other_proxy or not _has_local_client(self._directory):
             return []
-        failures = await self._prober.probe(client, max_age, has_failed=has_failed)
+        if has_failed and time.monotonic() < self._suspicious_until:
+            probe = partial(self._prober.probe_each_proxy, client)
+        else:
+            probe = partial(self._prober.probe, client, max_age)
+        failures = await probe()
         if failures and client.may_be_preloaded and not self._has_answered:
             return []
         if failures and self._failure is None:
             await asyncio.sleep(RETRY_SECONDS)
-            failures = await self._prober.probe(client, max_age, has_failed=has_failed)
+            failures = await probe()
         if not failures:
             self._has_answered = True
         return failures
