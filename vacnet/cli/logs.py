@@ -24,7 +24,7 @@ from vacnet.cli.app import FACTORY, LOCAL, MACHINE, TARGET, FactoryOptions
 from vacnet.cli.hosts.reach import client_of
 from vacnet.cli.lists import REMOTE_ANSWER_SECONDS
 from vacnet.cli.orders import check_machine_name
-from vacnet.cli.screen import save_screen, screen_note
+from vacnet.cli.screen import find_screen, save_screen, screen_note
 from vacnet.cli.target_logs import TOO_OLD, TargetLogs, for_terminal, lacks_target
 from vacnet.command_errors import CommandError, UsageError, suggest, suggest_similar
 from vacnet.console.machines import event_line
@@ -166,12 +166,14 @@ def _show_machine(machine: str, wanted: TargetLogs, factory: str | None) -> int:
     message = f"{machine} has written {'no new output' if wanted.tail == 0 or wanted.since else 'no output'}"
     with client_of(factory, wanted.options, ("logs", machine)) as client:
         # The note also comes first, because a guest that hangs never ends the log that is followed.
-        first_note = screen_note(client, machine, factory, wanted.options) if wanted.follow else ""
+        first = find_screen(client, machine) if wanted.follow else None
+        first_note = screen_note(first, factory, wanted.options)
         if first_note:
             output.print_message(first_note)
         chunks = client.log(machine, tail=wanted.tail, since=wanted.since, follow=wanted.follow)
         _print_log(machine, _explain_if_empty(chunks, lambda: message), wanted.options)
-        if (note := screen_note(client, machine, factory, wanted.options)) not in {"", first_note}:
+        last = find_screen(client, first.id if first else machine)  # its name may have a new owner by now
+        if (note := screen_note(last, factory, wanted.options)) not in {"", first_note}:
             sys.stdout.flush()
             output.print_message(note)
     return Exit.OK

@@ -7,6 +7,7 @@ import shlex
 from pathlib import Path
 
 from vacnet.api.client import Client, ClientError
+from vacnet.api.screen import Screen
 from vacnet.cli import output
 from vacnet.cli.app import FactoryOptions
 from vacnet.command_errors import CommandError
@@ -39,11 +40,16 @@ def save_screen(client: Client, machine: str, file: Path) -> None:
     output.print_message(f"vacnet: saved the screen of {clean(machine)} as {file}")
 
 
-def screen_note(client: Client, machine: str, factory: str | None, options: FactoryOptions) -> str:
-    """Return a line that says how to see a machine's screen; empty if it cannot be seen."""
+def find_screen(client: Client, machine: str) -> Screen | None:
     try:
-        screen = client.screen(machine)
+        return client.screen(machine)
     except ClientError:  # an older factory, or a problem that the request for the log reports
+        return None
+
+
+def screen_note(screen: Screen | None, factory: str | None, options: FactoryOptions) -> str:
+    """Return a line that says how to see a machine's screen; empty if it cannot be seen."""
+    if screen is None:
         return ""
     command = _save_command(screen.id, factory, options)
     if screen.kept:

@@ -23,6 +23,7 @@ def logs(vacnet, short_path, monkeypatch):
             "/v1/machines/vm/log": b"booting\n",
             "/v1/machines/vm/screen": Screen(factory="vac01", time=0.0, id="17_a_03", **screen),
             "/v1/machines/vm/screen.png": picture,
+            "/v1/machines/17_a_03/screen": Screen(factory="vac01", time=0.0, id="17_a_03", kept=KEPT),
         }
         if picture is TOO_OLD:
             answers["/v1/machines/vm/screen"] = TOO_OLD
@@ -41,6 +42,10 @@ def test_the_note_about_a_screen_is_not_part_of_the_output(logs, screen):
 
 def test_following_shows_the_note_once(logs):
     assert logs("vm", "--follow", kept=KEPT).stderr.count("--screen") == 1
+
+
+def test_following_ends_with_the_kept_screen_of_the_same_machine(logs):
+    assert KEPT in logs("vm", "--follow", live=True).stderr
 
 
 def test_there_is_no_note_without_a_screen(logs):

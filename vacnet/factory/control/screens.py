@@ -56,8 +56,8 @@ class MachineScreens(msgspec.Struct, frozen=True, kw_only=True):
         driver = self._driver_of_running(machine_id)
         if driver is None:
             text = (
-                f"there is no picture of {machine_id}'s screen: vacnet has one only of a virtual machine on "
-                "a host that is running, or was stopped for a fault"
+                f"there is no picture of {machine_id}'s screen: vacnet has one only while a virtual machine "
+                "runs under libvirt, or after it was stopped for a fault"
             )
             raise RefusedError(HTTPStatus.NOT_FOUND, "screen.none", text)
         try:
