@@ -23,6 +23,7 @@ RELEASES = (
     Release("9313e08b", "0.18.0", 3),
     Release("45ed7499", "0.25.0", 5),
     Release("951e21c9", "0.32.0", 5),
+    Release("81b232ff", "0.39.0", 6),
 )
 """Oldest first."""
 
