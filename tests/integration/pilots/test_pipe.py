@@ -66,7 +66,8 @@ def test_both_pilots_do_each_job_once_back_off_and_resume(record_property):
         assert sorted(site.panda.reports) == [(number, "finished") for number in range(1, 24)]
         assert sorted(site.dirac.reports) == [(number, "Done") for number in range(1, 24)]
         assert len({one.factory for one in site.machines() if one.outcome == "ok"}) == 3
-        assert set(site.codes()) <= {"200", "290", "300"}
+        # A pilot that is still looking for a job ends with 100 if the other target needs its processor.
+        assert set(site.codes()) <= {"100", "200", "290", "300"}
         for name in TARGETS:
             codes = Counter(one.message[:3] for one in site.machines(name) if one.outcome)
             record_property("told", f"{name}: machines by shutdown code: {dict(sorted(codes.items()))}")
