@@ -216,7 +216,8 @@ def test_all_files_are_listed_except_the_retired_ones(vacnet, tmp_path):
 def test_every_name_of_an_earlier_release_is_still_printed(commit, tmp_path, capsys):
     """The first release did not have the command."""
     export(commit, tmp_path, "conf")
-    paths = [name for name in names_below(tmp_path / "conf") if not name.startswith("demo/")]
+    listed = (name for name in names_below(tmp_path / "conf") if not name.startswith("demo/"))
+    paths = [name.removeprefix(f"{RETIRED}/") for name in listed]
     short = [Path(path).name for path in paths]
     for name in (*paths, *(name for name in short if short.count(name) == 1)):
         files(name)
