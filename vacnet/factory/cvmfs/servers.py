@@ -1,7 +1,7 @@
 """Judges a repository by whether its client can reach a server, and decides when to ask again.
 
 A client lists directories and opens cached files without any server, and one missing file is an error for it
-although all else works. So its errors are only a reason to ask at once.
+although all else works. So its errors are only a reason to ask at once, and through every proxy.
 """
 
 from __future__ import annotations
