@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.engine("nspawn"), pytest.mark.timeou
 DOCS = CHECKOUT / "docs"
 BROKER = "redis://:PASSWORD@vac01.example.org"
 CELERY = "/opt/shop/venv/bin/celery"
+WITHOUT_SCREEN = "{{ {} || true; }} 2>&1 | grep 'no picture'"
 IN_TERMINAL = """
 timeout 120 sh -c 'until grep -qs SIMULATED screen; do sleep 0.2; done; printf q' |
     TERM=xterm timeout 180 script --quiet --return --flush --command 'stty cols 100 rows 30; {}' screen
@@ -192,6 +193,8 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
         "vacnet drain --reason TEXT": "{}; vacnet undrain",  # a later command waits for all drains
         "vacnet config push --undo": "echo >>/etc/vacnet/conf.d/shop.toml; vacnet config push --yes\n{}",
         "vacnet logs shop --space --follow --tail 0": "timeout 10 {} || [ $? = 124 ]",
+        # This site's machines are processes. `libvirt/test_vm_screen.py` saves real screens.
+        **{f"vacnet logs {name} --screen FILE": WITHOUT_SCREEN for name in ("MACHINE", "vac02-01")},
         # The pages only name these.
         **{f"vacnet {name}": "{} --help" for name in ("exec", "stop", "target restart")},
     }
