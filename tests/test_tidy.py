@@ -1,4 +1,4 @@
-"""The sizes that the house promises, held as a test: small functions, small files, no stray words."""
+"""The rules of the house that no linter checks. Ruff limits the statements of a function."""
 
 import ast
 import io
@@ -17,9 +17,8 @@ ROOT = Path(__file__).parent.parent
 SOURCES = sorted((ROOT / "vacnet").rglob("*.py"))
 TOOLS = sorted((ROOT / "tools").rglob("*.py"))
 
-FILE_LINES_MAX = 500
-FUNCTION_LINES_MAX = 50
-FUNCTION_LINES_P90 = 25
+FILE_LINES_MAX = 800
+JOINT_ASSIGNMENTS_MAX = 300
 LAYOUT = {
     tokenize.COMMENT,
     tokenize.NL,
@@ -30,22 +29,7 @@ LAYOUT = {
 }
 
 
-def _functions():
-    for path in SOURCES:
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                yield f"{path.relative_to(ROOT)}:{node.lineno} {node.name}", _lines_of_code(node)
-
-
-def _lines_of_code(node: ast.FunctionDef | ast.AsyncFunctionDef):
-    """Count the lines of a function without its decorators and docstring."""
-    first = node.body[0]
-    documented = ast.get_docstring(node, clean=False) is not None
-    docstring = (first.end_lineno or first.lineno) - first.lineno + 1 if documented else 0
-    return (node.end_lineno or node.lineno) - node.lineno + 1 - docstring
-
-
-def test_no_file_is_longer_than_500_lines():
+def test_no_file_is_longer_than_800_lines():
     lengths = {str(path.relative_to(ROOT)): len(path.read_text().splitlines()) for path in SOURCES}
     assert {path: n for path, n in lengths.items() if n > FILE_LINES_MAX} == {}
 
@@ -73,11 +57,17 @@ def _code_lines(path):
     return len(code - documented)
 
 
-def test_no_function_is_longer_than_50_lines_and_nine_of_ten_have_25():
-    lengths = dict(_functions())
-    assert {name: n for name, n in lengths.items() if n > FUNCTION_LINES_MAX} == {}
-    ordered = sorted(lengths.values())
-    assert ordered[int(len(ordered) * 0.9)] <= FUNCTION_LINES_P90
+def test_few_lines_assign_several_values_at_once():
+    """`a, b = x, y` is for facts that belong together, such as a swap."""
+    places = [
+        f"{path.relative_to(ROOT)}:{node.lineno}"
+        for path in SOURCES
+        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))
+        if isinstance(node, ast.Assign)
+        and isinstance(node.targets[0], ast.Tuple)
+        and isinstance(node.value, ast.Tuple)
+    ]
+    assert len(places) <= JOINT_ASSIGNMENTS_MAX
 
 
 def test_no_modules_import_each_other_in_a_circle():

@@ -14,7 +14,8 @@ class Exit(enum.IntEnum):
     def __new__(cls, code: int, meaning: str) -> Self:
         """Create a member with a `meaning`."""
         made = int.__new__(cls, code)
-        made._value_, made.meaning = code, meaning
+        made._value_ = code
+        made.meaning = meaning
         return made
 
     OK = 0, "done"

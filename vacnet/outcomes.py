@@ -233,7 +233,8 @@ def means(code: int, kind: str) -> bool:
 
 def judge(ending: Ending, policy: Policy) -> Outcome:
     """Return the outcome of an end. Never raises."""
-    own, stopped = parse_message(ending.message), bool(ending.stopped)
+    own = parse_message(ending.message)
+    stopped = bool(ending.stopped)
     never_ran = ending.start_failure or ending.no_program
     own = own and Message(_resolve(own.code, ending), own.text)
     if own and not never_ran and (found := _code_class(own.code)) and found.kind in ending.accepted_kinds:

@@ -36,7 +36,8 @@ UPLOAD_BYTES_PER_SECOND = 1024
 LINGER_SECONDS = 1.0
 """How long a client that is refused while it sends may take to read the reason."""
 
-STRANGERS_MAX, STRANGERS_PART = 512, 1 / 8
+STRANGERS_MAX = 512
+STRANGERS_PART = 1 / 8
 REQUESTS_MAX, REQUESTS_PART = 2048, 1 / 4
 """The connections of a port: at most so many, and at most this part of the files that a process may open."""
 CLIENT_REQUESTS_MAX = 128
@@ -150,7 +151,8 @@ class Port:
 
         If the port is full, a client that has more requests loses its oldest.
         """
-        connection, own = connection_of(request), len(self.admitted.of(client))
+        connection = connection_of(request)
+        own = len(self.admitted.of(client))
         if connection is None or own >= CLIENT_REQUESTS_MAX:
             return None
         if len(self.admitted) >= self.admitted.most:

@@ -62,8 +62,10 @@ def short_size(count_bytes: float) -> str:
 
 def size(count_bytes: float) -> str:
     """Return bytes in the binary unit that leaves at most four digits: `1.9 GiB`, `512 MiB`."""
-    value, step = float(count_bytes), 0
+    value = float(count_bytes)
+    step = 0
     while value >= _KIBI and step < len(_SIZES) - 1:
-        value, step = value / _KIBI, step + 1
+        value = value / _KIBI
+        step = step + 1
     digits = 1 if step and value < _THREE_DIGITS else 0
     return f"{value:.{digits}f} {_SIZES[step]}"

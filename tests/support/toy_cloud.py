@@ -82,7 +82,7 @@ def _thing(**fields):
 class ToyCloud(ThreadingHTTPServer):
     """The project's contents, and switches for faults."""
 
-    def __init__(self):
+    def __init__(self):  # noqa: PLR0915 (a flat list of switches)
         super().__init__(("127.0.0.1", 0), _Request)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.clouds_file = ""

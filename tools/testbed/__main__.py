@@ -39,7 +39,7 @@ def main(arguments: Sequence[str]) -> int:
         return 1
 
 
-def _parser() -> ArgumentParser:
+def _parser() -> ArgumentParser:  # noqa: PLR0915 (a flat list of commands)
     parser = ArgumentParser(prog="python -m tools.testbed", description=__doc__)
     parser.add_argument("--name", type=_name, default="testbed", help="of the testbed (default: %(default)s)")
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")

@@ -14,7 +14,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from vacnet.accounting.sums import benchmarks
 from vacnet.api.history import AccountedMachine, AccountingOwner
 
-V03, V04 = "v0.3", "v0.4"
+V03 = "v0.3"
+V04 = "v0.4"
 KIB = 1024
 RECORD_END = "%%"
 
@@ -51,7 +52,8 @@ def submit_host(owner: AccountingOwner) -> str:
 
 
 def _fields(machine: AccountedMachine, owner: AccountingOwner) -> Mapping[str, object]:
-    wall_seconds, end = round(machine.wall_seconds), round(min(machine.ended, time.time()))
+    wall_seconds = round(machine.wall_seconds)
+    end = round(min(machine.ended, time.time()))
     return {
         "Site": owner.site,
         "SubmitHost": submit_host(owner),

@@ -25,7 +25,8 @@ def join(lists: Iterable[str]) -> str:
 
 
 def _record(machine: AccountedMachine, owner: AccountingOwner) -> dict[str, object]:
-    seconds, end = round(machine.wall_seconds), round(machine.ended)
+    seconds = round(machine.wall_seconds)
+    end = round(machine.ended)
     meta = {
         "site_id": owner.site,
         "group_id": machine.accounting_fqan or machine.target,

@@ -81,7 +81,8 @@ def add_figures(total: Sum | Usage, other: Sum | Usage) -> None:
 
 def sums(machines: Iterable[AccountedMachine], by: str) -> list[Sum]:
     """Return the totals of machines grouped by `by`, a key of `KEYS`, ordered by name."""
-    key, found = KEYS[by], dict[str, Sum]()
+    key = KEYS[by]
+    found = dict[str, Sum]()
     for machine in machines:
         name = key(machine)
         if name not in found:

@@ -29,7 +29,8 @@ def as_reported(machine: AccountedMachine, owner: AccountingOwner) -> AccountedM
 
 def _with_score(one: _Scored, owner: AccountingOwner) -> _Scored:
     """Fill in the score that APEL gets, which has six digits. A score of 1 by default has no name."""
-    name, score = one.benchmark_name or owner.benchmark_name, next(iter(benchmarks(one, owner).values()))
+    name = one.benchmark_name or owner.benchmark_name
+    score = next(iter(benchmarks(one, owner).values()))
     return replace(one, benchmark_name=name, benchmark_per_processor=float(f"{score:g}"))
 
 

@@ -152,7 +152,8 @@ class Agent:
         self, local: LocalTarget, machine: OwnMachine, event: events.MachineNews, now: float
     ) -> None:
         target = self.scheduler.targets[local.target.name]
-        space, rollout = target.space, target.rollout
+        space = target.space
+        rollout = target.rollout
         match event:
             case events.MachineStarted() if machine.started_at is None:
                 machine.silent = event.silent
@@ -162,7 +163,8 @@ class Agent:
                 local.mark_booted(machine)
             case events.MachineProved():
                 if machine.is_idle:  # if it was being stopped, it now stays
-                    machine.is_leaving, machine.leave_by = False, None
+                    machine.is_leaving = False
+                    machine.leave_by = None
                 local.prove(machine, now)
             case events.MachineRevised():
                 machine.definition = replace(machine.definition, revision=event.revision)
@@ -243,7 +245,8 @@ class Agent:
         for event in news:
             if (target := self.scheduler.targets.get(event.target)) is None:
                 continue
-            changed[event.target], queue = target, target.local.queue
+            changed[event.target] = target
+            queue = target.local.queue
             if isinstance(event, events.QueueAnswered):
                 with self._pausing_on_bug(target.name, now):
                     self._take_answer(target, event, now)
@@ -254,13 +257,15 @@ class Agent:
             self._refresh(list(changed.values()), now)
 
     def _take_answer(self, target: ScheduledTarget, answer: events.QueueAnswered, now: float) -> None:
-        space, queue = target.space, target.local.queue
+        space = target.space
+        queue = target.local.queue
         before = queue.state
         target.watch.read_answer(answer, target.definition.work_seconds, now)
         space.source.record_answer(answer, now)
         if answer.waiting == 0 and space.is_dormant:
             queue.fall_in_step(target.definition, now)
-        row, is_repeated = target.row, answer.waiting == 0 and queue.state == before and not target.has_bug
+        row = target.row
+        is_repeated = answer.waiting == 0 and queue.state == before and not target.has_bug
         if row and row.waiting_at is not None and is_repeated and space.is_at_rest(now):
             row = replace(row, waiting_at=queue.answered_at, asking_seconds=queue.asking_seconds)
             row = target.row = replace(row, jobs=target.watch.jobs(now))
@@ -391,7 +396,8 @@ class Agent:
 
     def _publish(self, now: float) -> None:
         """Hand this factory's rows to gossip."""
-        targets, own = self.scheduler.targets, self.gossip.table.me.targets
+        targets = self.scheduler.targets
+        own = self.gossip.table.me.targets
         for row in [row for name, row in own.items() if name not in targets and not row.gone]:
             left = TargetRow(target=row.target, window=row.window, hold=row.hold, gone=True)
             self.gossip.set_target_row(left, now)  # first, because removed rows make room for others

@@ -129,7 +129,8 @@ class ScheduledTarget(msgspec.Struct):
 
     def pause_after_bug(self, now: float) -> None:
         """Leave it out of decisions for a while, and give up its claims, its room and its turn to ask."""
-        self.resume_at, self.is_candidate = now + BUG_PAUSE_SECONDS, False
+        self.resume_at = now + BUG_PAUSE_SECONDS
+        self.is_candidate = False
         self.reason = Reason(self.name, Rule.TARGET_BUG)
         self.claim.withdraw()
         self.reservation.withdraw()
@@ -144,7 +145,8 @@ class ScheduledTarget(msgspec.Struct):
 
     def switch_queue(self, host: Host, rules: Rules, now: float) -> bool:
         """Begin or cease to ask its queue; return whether that is a change."""
-        local, definition = self.local, self.definition
+        local = self.local
+        definition = self.definition
         switched = self.space.choose_source(rules, is_offered=self.offered)
         if not definition.has_count and local.queue.since is None:
             return switched
@@ -256,7 +258,8 @@ class Capacity(msgspec.Struct):
     @contextmanager
     def same_occupants(self) -> Iterator[None]:
         """Find the `occupants` only once for a loop. It must `admit` any other target that takes room."""
-        before, self._occupants = self._occupants, self.occupants()
+        before = self._occupants
+        self._occupants = self.occupants()
         try:
             yield
         finally:
@@ -294,7 +297,8 @@ class Capacity(msgspec.Struct):
 
     def whole(self) -> Resources:
         """Return what this host would offer without any machines."""
-        settings, until = self.host.settings, self.host.facts.deadline_at
+        settings = self.host.settings
+        until = self.host.facts.deadline_at
         return Resources(
             settings.processors, settings.memory_bytes, settings.disk_bytes, settings.gpus, until
         ).sharing_gpus(settings.machines_per_gpu)
@@ -328,7 +332,8 @@ class Capacity(msgspec.Struct):
         Whichever room was kept or asked for first goes first. Otherwise each would wait for the other.
         """
         asked_at = math.inf if own is None or own.awaited.asked_at is None else own.awaited.asked_at
-        processors, room = target.processors_claimed, target.awaited
+        processors = target.processors_claimed
+        room = target.awaited
         if asked_at < (target.reservation.kept_at or -math.inf) or (own and own.starvation.keeps_room(now)):
             processors = target.claim.processors
         elif target.is_behind and target.claim.processors:  # its reservation outlasts this claim
@@ -368,7 +373,8 @@ class Capacity(msgspec.Struct):
 
     def free(self, now: float, *, except_target: str = "") -> Resources:
         """Return what machines and claims leave free; claims for `except_target` are ignored."""
-        unclaimed, own = self.unclaimed(now), self.targets.get(except_target)
+        unclaimed = self.unclaimed(now)
+        own = self.targets.get(except_target)
         free = placement.without(unclaimed, self._claimed(except_target, now))
         if own is None or not own.rollout.is_active:
             return free

@@ -80,8 +80,11 @@ class OwnClaim(msgspec.Struct):
 
     def withdraw(self) -> None:
         """Give up the claim and the place in line."""
-        self.step, self.due = ClaimStep.NO_TURN, math.inf
-        self.turn, self.claimed_at, self.open = NO_TURN, None, False
+        self.step = ClaimStep.NO_TURN
+        self.due = math.inf
+        self.turn = NO_TURN
+        self.claimed_at = None
+        self.open = False
         self.processors = self.machines = 0
 
     def review(
@@ -130,7 +133,8 @@ class OwnClaim(msgspec.Struct):
         if now < self.due:
             return
         if now - self.due > wait / 2 and self.step is ClaimStep.CLAIMED:
-            self.claimed_at, self.due = now, now + wait
+            self.claimed_at = now
+            self.due = now + wait
         else:
             self.step = ClaimStep.READY_TO_START
 
@@ -150,7 +154,8 @@ class OwnClaim(msgspec.Struct):
             if self.alone_since is not None:  # counted without room too, or a busy target would come first
                 delay = isolated_probe_delay(status, self.factory, unreachable)
                 self.due = max(self.due, self.alone_since + delay)
-        self.turn, self.candidates = turn, len(status.candidates)
+        self.turn = turn
+        self.candidates = len(status.candidates)
         self.step = ClaimStep.READY_TO_CLAIM if now >= self.due else ClaimStep.WAITING
 
     @property
@@ -161,9 +166,12 @@ class OwnClaim(msgspec.Struct):
     def claim(self, status: TargetStatus, processors: int, machines: int, now: float, *, alone: bool) -> None:
         """Claim the ticket, or machines of an open target. Others must hear of it, so wait unless `alone`."""
         if status.state is WindowState.OPEN:
-            self.turn, self.open = Turn(OPEN_CLAIM, 0), True
-        self.step, self.claimed_at = ClaimStep.CLAIMED, now
-        self.processors, self.machines = processors * machines, machines
+            self.turn = Turn(OPEN_CLAIM, 0)
+            self.open = True
+        self.step = ClaimStep.CLAIMED
+        self.claimed_at = now
+        self.processors = processors * machines
+        self.machines = machines
         self.due = now if alone else now + status.target.claim_wait_seconds
 
     def reason(self, status: TargetStatus, now: float) -> Reason:
@@ -194,7 +202,9 @@ class OwnTurn(msgspec.Struct):
     _since: float = math.inf
 
     def reset(self) -> None:
-        self.machines, self.due, self._since = 0, math.inf, math.inf
+        self.machines = 0
+        self.due = math.inf
+        self._since = math.inf
 
     def review(self, line: Line, room: int, turn_seconds: float, now: float) -> None:
         """Update the turn; `room` is how many machines this host can start."""
@@ -264,7 +274,9 @@ class OwnReservation(msgspec.Struct):
 
     def _release(self) -> None:
         self.due = self.until = self.likely_at = math.inf
-        self.kept_at, self.processors, self.has_idled = None, 0, False
+        self.kept_at = None
+        self.processors = 0
+        self.has_idled = False
 
     def review(
         self, demand: RoomDemand, room_in: Callable[[], float | None], now: float, rng: Random

@@ -106,7 +106,8 @@ def _is_suspect(check: StartCheck) -> bool:
 
 
 def _is_paused_here(check: StartCheck) -> bool:
-    local, until = check.local, check.paused_until
+    local = check.local
+    until = check.paused_until
     is_wary = local.failed_last() or local.back_off.no_work or local.self_check.is_singled_out
     return check.now < until or (is_wary and local.on_trial(check.now, until + TRIAL_SECONDS))
 
@@ -118,7 +119,8 @@ def _is_at_host_cap(check: StartCheck) -> bool:
 def _is_at_space_cap(check: StartCheck) -> bool:
     if not tickets.is_capped(check.definition):
         return False
-    status, claims = check.target.space.status, check.claims_before
+    status = check.target.space.status
+    claims = check.claims_before
     too_few = tickets.processors_left(status, claims) < max(
         check.definition.min_processors, check.target.claim.size
     )

@@ -87,7 +87,8 @@ class Draws(msgspec.Struct, frozen=True):
             and target.local.open_vacancies(self.now)
         ):
             return True
-        seconds, target.drawn_at = min(tickets.DRAW_SECONDS, self.now - target.drawn_at), self.now
+        seconds = min(tickets.DRAW_SECONDS, self.now - target.drawn_at)
+        target.drawn_at = self.now
         numbers = {"chance": self._chance(target, tickets.DRAW_SECONDS)}
         target.reason = Reason(target.name, Rule.OPEN_NOT_DRAWN, numbers=numbers)
         return self.rng.random() < self._chance(target, seconds)

@@ -46,7 +46,8 @@ def fitness_of(check: StartCheck) -> Fitness:
 
 def announce_need(capacity: Capacity, only_elsewhere: Collection[str]) -> None:
     """Put into each row how little the other targets need this host, also those that it does not have."""
-    whole, unusable = capacity.whole(), dict.fromkeys(only_elsewhere, 1.0)
+    whole = capacity.whole()
+    unusable = dict.fromkeys(only_elsewhere, 1.0)
     for name, target in capacity.targets.items():
         if target.has_share:
             unusable[name] = 1 - capacity.processors_possible(target) / max(1, whole.processors)

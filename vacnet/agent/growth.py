@@ -50,7 +50,8 @@ class RoomToGrow(msgspec.Struct, frozen=True):
 
     def _lack(self, target: ScheduledTarget, contenders: Sequence[Contender]) -> float:
         """Return how far a target is below its share, as far as its caps let it grow."""
-        status, each = target.space.status_with_us, target.definition.max_machines_per_factory
+        status = target.space.status_with_us
+        each = target.definition.max_machines_per_factory
         machines = min(machines_left(status), each * len(status.candidates) or NO_CAP)
         return min(deficit(target.name, contenders, self.space_capacity), machines * self._work(target))
 

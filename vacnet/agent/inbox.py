@@ -48,7 +48,8 @@ class GossipInbox(msgspec.Struct):
 
     def read_rows(self) -> None:
         """Read the rows of this factory's targets that have arrived since the last decision."""
-        unread, self._unread = self._unread, []
+        unread = self._unread
+        self._unread = []
         for event, came_at in unread:
             for name, change in event.rows.items():
                 if name in self.scheduler.targets:
@@ -95,7 +96,8 @@ class GossipInbox(msgspec.Struct):
     def _keep_rows(self, event: core.RowsChanged, now: float) -> None:
         if self.scheduler.targets.keys().isdisjoint(event.rows):
             return
-        unread, has_news = {}, False
+        unread = {}
+        has_news = False
         for name, change in event.rows.items():
             is_repeated = self._is_still_empty(name, change, now)
             has_news |= not is_repeated

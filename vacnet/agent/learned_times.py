@@ -31,7 +31,8 @@ class Longest(msgspec.Struct):
 
     def note(self, seconds: float, at: float) -> None:
         if seconds >= self.seconds or at > self._at + MEMORY_SECONDS:
-            self.seconds, self._at = seconds, at
+            self.seconds = seconds
+            self._at = at
 
 
 class LearnedTimes(msgspec.Struct):

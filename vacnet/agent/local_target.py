@@ -96,7 +96,8 @@ class LocalTarget(msgspec.Struct):
             for machine in [one for one in self.unfinished() if not one.is_serving]:
                 self.give_up(machine)
         if target is not self.target:
-            self.target, self.digest = target, target.digest()
+            self.target = target
+            self.digest = target.digest()
             for machine in self.unfinished():
                 machine.guess_definition(target)
             self.invalidate_counts()
@@ -151,7 +152,8 @@ class LocalTarget(msgspec.Struct):
         """Try the target again on this host. A suspicion stays, because hooks may call this often."""
         self.back_off = structs.replace(self.back_off, until=min(self.back_off.until, now))
         self.not_made_until = min(self.not_made_until, now)
-        self.emptied_until, self.nowork_ends = 0.0, []
+        self.emptied_until = 0.0
+        self.nowork_ends = []
 
     def excuse_noworks(self, empty_at: float) -> bool:
         """Forget noworks and a back-off from before the queue was empty; return whether there were any."""
@@ -191,7 +193,8 @@ class LocalTarget(msgspec.Struct):
         if machine := self.machines.pop(uuid, None):
             self.jobs.take_back(machine)
         self.invalidate_counts()
-        self.not_made, self.not_made_until = reason, now + retry_seconds
+        self.not_made = reason
+        self.not_made_until = now + retry_seconds
         self.not_made_seconds = retry_seconds
         self.self_check.doubt(self.not_made_until)
 
@@ -203,7 +206,8 @@ class LocalTarget(msgspec.Struct):
 
     def begin(self, machine: OwnMachine, now: float) -> None:
         """Record that a machine has started to run."""
-        machine.started_at, self.not_made_seconds = now, 0.0
+        machine.started_at = now
+        self.not_made_seconds = 0.0
         self.invalidate_counts()
         self.starts += 1
 
@@ -219,7 +223,8 @@ class LocalTarget(msgspec.Struct):
     def ask_to_leave(self, machine: OwnMachine, leave_by: float) -> None:
         if machine.is_serving:
             self.jobs.take_back(machine)
-        machine.is_leaving, machine.leave_by = True, leave_by
+        machine.is_leaving = True
+        machine.leave_by = leave_by
         self.invalidate_counts()
 
     def count_as_staying(self, overdue_at: float, now: float) -> bool:
@@ -241,7 +246,8 @@ class LocalTarget(msgspec.Struct):
         """Record that a machine found work. A second proof of the same machine changes nothing."""
         if machine.proved_at is not None:
             return
-        machine.proved_at, machine.proved_by_age = now, by_age
+        machine.proved_at = now
+        machine.proved_by_age = by_age
         self.invalidate_counts()
         started = machine.started_at if machine.started_at is not None else machine.created_at
         self.proof_at = max(now, self.proof_at or now)
@@ -254,9 +260,11 @@ class LocalTarget(msgspec.Struct):
         """Record how a machine ended, and return what that means for the window."""
         self._correct_proof_by_age(machine, outcome, lived_seconds, now)
         kind = end_kind_of(machine, outcome, lived_seconds, self.target)
-        machine.end_kind, machine.ended_at = kind, now
+        machine.end_kind = kind
+        machine.ended_at = now
         if self.message_at is None or now >= self.message_at:  # after a restart, older ends are reported too
-            self.message_code, self.message_at = outcome.wire_code, now
+            self.message_code = outcome.wire_code
+            self.message_at = now
         if kind is EndKind.OK:
             self.prove(machine, now)
         elif kind is EndKind.EMPTIED:
@@ -326,7 +334,8 @@ class LocalTarget(msgspec.Struct):
     def _unprove(self, machine: OwnMachine) -> None:
         if machine.proved_at is not None:
             self.self_check.verdicts.add(machine.proved_at, found=-1)
-        machine.proved_at, machine.proved_by_age = None, False
+        machine.proved_at = None
+        machine.proved_by_age = False
 
     def _end_emptied(self, machine: OwnMachine, now: float) -> None:
         """Record work, and that there is no more. If the queue is asked, its next answer says so anyway."""
@@ -380,7 +389,8 @@ class LocalTarget(msgspec.Struct):
         self.back_off = host_failures.after_failure(self.target, self.back_off, short=short, now=now)
         self.back_off_code = outcome.message.code
         if machine.end_kind is EndKind.LOCAL_ERROR:
-            self.error_code, self.error_at = outcome.message.code, now
+            self.error_code = outcome.message.code
+            self.error_at = now
             if machine.proved_at is None and now < machine.created_at + GOOD_VERDICT_SECONDS:
                 self.jobs.take_back(machine)
 
@@ -456,7 +466,8 @@ class LocalTarget(msgspec.Struct):
 
     def row(self, now: float) -> TargetRow:
         """Return the row for other factories, without the room and the claim that the scheduler adds."""
-        counted, jobs = self.counts(now).row, self.jobs
+        counted = self.counts(now).row
+        jobs = self.jobs
         return structs.replace(
             counted,
             target=self.target.name,

@@ -50,7 +50,8 @@ class _Waiting(msgspec.Struct):
     _missing: int = 0
 
     def note(self, missing: int, overdue_before: float, now: float) -> None:
-        more, self._missing = missing - self._missing, missing
+        more = missing - self._missing
+        self._missing = missing
         if more > 0:
             self.recent.append((now, more))
         self.overdue += min(0, more)
@@ -75,7 +76,9 @@ class _Booting(msgspec.Struct):
 
     def note(self, status: TargetStatus, rows: Collection[TargetRow], now: float) -> None:
         """Follow the count, and the rows of all factories in reserve."""
-        target, waiting, each = status.target, status.demand.waiting, status.target.slots_each
+        target = status.target
+        waiting = status.demand.waiting
+        each = status.target.slots_each
         launched = sum(row.starts + row.machines_starting for row in rows)
         started = max(0, launched - self._launched) if self._waiting else 0
         left = max(0, self.jobs - max(0, self._waiting - waiting)) if now < self.until else 0
@@ -83,7 +86,8 @@ class _Booting(msgspec.Struct):
         if target.proof is Proof.JOB_STARTED and not has_found_work(status, status.answer.asked_at):
             machines -= sum(row.proven_running for row in rows)
         self.jobs = min(left + started * each, machines * each, waiting)
-        self._launched, self._waiting = launched, waiting
+        self._launched = launched
+        self._waiting = waiting
         if started:
             self.until = now + max(BOOT_SECONDS, target.fizzle_seconds)
 
@@ -140,8 +144,10 @@ class Overflow(msgspec.Struct):
     def _allowed(
         self, status: TargetStatus, members: CountedMembers, room: int, booting: int, now: float
     ) -> tuple[int, HeldBack | None]:
-        demand, each = status.demand, status.target.slots_each
-        has_count, is_in_touch = demand.has_count and demand.is_dealt, members.has_own_host()
+        demand = status.demand
+        each = status.target.slots_each
+        has_count = demand.has_count and demand.is_dealt
+        is_in_touch = members.has_own_host()
         missing = _machines_missing(status) if has_count and is_in_touch else 0
         if missing or not demand.stands_still:  # such jobs are tried too briefly for the delay to pass
             self._waiting.note(missing, now - self.after_seconds, now)

@@ -125,7 +125,8 @@ class OwnMachine(msgspec.Struct):
 
     def follow_leaving(self, now: float) -> None:
         """Look at its latest report."""
-        queue, report = self.definition.queue, self.activity.report
+        queue = self.definition.queue
+        report = self.activity.report
         if self.leave_by is not None and queue and queue.kind is QueueKind.RQ and report:
             self.signal_watch.read(report, now)
 
@@ -206,11 +207,13 @@ def count_machines(
     """
     running = starting = processors_running = processors_starting = 0
     unproven = successors = proven_running = leaving = jobs = 0
-    is_due, changes_at = False, math.inf
+    is_due = False
+    changes_at = math.inf
     for machine in machines:
         if machine.ended_at is not None:
             continue
-        is_proven, started_at = machine.proved_at is not None, machine.started_at
+        is_proven = machine.proved_at is not None
+        started_at = machine.started_at
         jobs += 0 if is_proven and not machine.is_serving else machine.jobs
         if started_at is None:
             starting += 1

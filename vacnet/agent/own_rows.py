@@ -17,7 +17,8 @@ free. Then there are enough for all hosts, however late they hear of each other'
 
 def row_of(scheduler: Scheduler, target: ScheduledTarget, now: float) -> TargetRow:
     """Return this factory's row of a target."""
-    claim, reservation = target.claim, target.reservation
+    claim = target.claim
+    reservation = target.reservation
     unclaimed = NO_CLAIM if reservation.kept_at is None else RESERVATION
     facts = scheduler.host.facts
     version = facts.versions.get(target.name, NO_VERSION).number
@@ -38,7 +39,8 @@ def row_of(scheduler: Scheduler, target: ScheduledTarget, now: float) -> TargetR
 
 def is_urgent(scheduler: Scheduler, target: ScheduledTarget, row: TargetRow) -> bool:
     """Return whether the others need a row at once, because it changes which machines fall to them."""
-    status, before = target.space.status, scheduler.table.me.targets.find(target.name)
+    status = target.space.status
+    before = scheduler.table.me.targets.find(target.name)
     if before is None or not status.demand.is_dealt:
         return False
     if target.space.overflow and bool(before.can_start) != bool(row.can_start):

@@ -58,7 +58,8 @@ class Host(msgspec.Struct):
 
     def note_conflict(self, words: str, now: float) -> None:
         """Record that another running factory has the same name."""
-        self.conflict, self.conflict_at = words, now
+        self.conflict = words
+        self.conflict_at = now
 
     @property
     def is_conflicted(self) -> bool:
@@ -85,7 +86,8 @@ class Host(msgspec.Struct):
 
     def update(self, contact: PeerContact, now: float) -> None:
         """Work out again which vetoes are in force."""
-        self.contact, self.wake_at = contact, math.inf
+        self.contact = contact
+        self.wake_at = math.inf
         facts = self.facts
         blocks = {
             Rule.HOST_DRAINING: facts.draining,
@@ -104,7 +106,8 @@ class Host(msgspec.Struct):
         self.is_isolated = contact.missing and not self.is_settling
 
     def _shortages(self) -> dict[Rule, object]:
-        facts, settings = self.facts, self.settings
+        facts = self.facts
+        settings = self.settings
         return {
             Rule.HOST_OVERLOAD: self.load > self.load_limit * (1 - self._margin(Rule.HOST_OVERLOAD)),
             Rule.HOST_MEMORY: facts.memory_free_bytes
@@ -116,7 +119,9 @@ class Host(msgspec.Struct):
 
     def set_facts(self, facts: HostFacts) -> bool:
         """Return whether they only bring new measurements, which cross no limit."""
-        before, shortages, self.facts = self.facts, self._shortages(), facts
+        before = self.facts
+        shortages = self._shortages()
+        self.facts = facts
         measured = msgspec.structs.replace(
             before,
             load=facts.load,
@@ -153,7 +158,9 @@ class Host(msgspec.Struct):
 
     def row(self, instance: bytes, processors_free: int, *, suspect: bool = False) -> FactoryRow:
         """Return this factory's row; `suspect` if it suspects itself. Gossip decides when to announce it."""
-        settings, facts, free = self.settings, self.facts, max(0, processors_free)
+        settings = self.settings
+        facts = self.facts
+        free = max(0, processors_free)
         in_reserve = free if settings.overflow_after_seconds else 0
         return FactoryRow(
             name=settings.factory,

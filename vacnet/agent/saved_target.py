@@ -54,4 +54,5 @@ class SavedTarget(msgspec.Struct, frozen=True, kw_only=True):
         if self.window is not None:
             local.adopt(self.window)
         local.self_check.restore(self.suspicion)
-        local.message_code, local.message_at = self.message_code, self.message_at
+        local.message_code = self.message_code
+        local.message_at = self.message_at

@@ -131,7 +131,8 @@ class Scheduler:
         self.only_elsewhere = None
 
     def _add(self, definition: Target, now: float) -> ScheduledTarget:
-        name, factory = definition.name, self.settings.factory
+        name = definition.name
+        factory = self.settings.factory
         if name not in self.targets:
             local = new_local_target(definition, now)
             self.saved_targets.pop(name, SavedTarget()).restore(local)
@@ -186,7 +187,8 @@ class Scheduler:
 
     def factory_changed(self, member: Member) -> bool:
         """Take note of a new weight or version of the rules of a factory; return whether to decide again."""
-        factory, changed = member.name, False
+        factory = member.name
+        changed = False
         known = self._members.by_name.get(factory) if self._members else None
         if known is not None and known.rule_version != rule_version_of(member):
             self.members_changed()
@@ -202,7 +204,8 @@ class Scheduler:
 
     def schedule(self, now: float) -> Decision:
         """Look at every target, and start or claim machines of at most one; actions go to `effects`."""
-        self.wake_at, self.deciding_for = math.inf, None
+        self.wake_at = math.inf
+        self.deciding_for = None
         self._forget_ended(now)
         for target in self.targets.values():
             if now >= target.resume_at:
@@ -274,7 +277,8 @@ class Scheduler:
         for target in self.in_turn():
             fitness = fitness_of(StartCheck(target, self.capacity, now))
             if fitness is not target.local.fitness:
-                target.local.fitness, has_changed = fitness, True
+                target.local.fitness = fitness
+                has_changed = True
                 self._update(target, now)
         if has_changed:
             announce_need(self.capacity, self.only_elsewhere)
@@ -297,7 +301,8 @@ class Scheduler:
 
     def _total_processors(self, now: float) -> None:
         if now >= self._totalled_at + TOTALS_SECONDS or self.members(now) is not self._totalled:
-            self._totalled, self._totalled_at = self.members(now), now
+            self._totalled = self.members(now)
+            self._totalled_at = now
             self.space_processors = self.settings.processors + self._totalled.processors()
             self.space_free = self.capacity.free(now).processors + self._totalled.free_processors()
             self.space_capacity = self.settings.processors * self.settings.weight + self._totalled.capacity()
@@ -341,7 +346,8 @@ class Scheduler:
         """Stop idle machines that are not needed, and let the missing spare machines count as demand."""
         for target in self.in_turn(one for one in self.targets.values() if one.has_spares):
             look = Spares(self.capacity, self.space_processors, self.space_free, self.space_capacity, now)
-            stops, allowed = list(look.review(target)), look.allowed(target)
+            stops = list(look.review(target))
+            allowed = look.allowed(target)
             self.effects += stops
             self.wake(look.due)
             if stops or allowed != target.space.spares_allowed:
@@ -388,7 +394,8 @@ class Scheduler:
         target.note_constraint(unmet, now)
         if now < target.others_first_until:
             self.wake(target.others_first_until)
-        claim, status = target.claim, target.status
+        claim = target.claim
+        status = target.status
         self._limit_growth(target, growth, now)
         lacks_room = unmet in LACKS_ROOM
         unreachable = self.host.contact.met
@@ -416,7 +423,8 @@ class Scheduler:
         return claim.step is ClaimStep.READY_TO_CLAIM
 
     def _limit_growth(self, target: ScheduledTarget, growth: RoomToGrow, now: float) -> None:
-        before, target.machines_due = target.machines_due, growth.machines_due(target)
+        before = target.machines_due
+        target.machines_due = growth.machines_due(target)
         if target.machines_due > before:  # tickets are dealt anew only when the status changes
             self.target_changed(target.name, now)
         elif not target.machines_due:
@@ -476,7 +484,8 @@ class Scheduler:
             return None
         self.wake(self.next_choice_at)
         _pass_over(drawn, Rule.SHARE_OTHER)
-        self.choice, self.chosen_at = draws.by_share(drawn), now
+        self.choice = draws.by_share(drawn)
+        self.chosen_at = now
         chosen = self.deciding_for = self.targets[self.choice.chosen]
         self._starts(now).claim_or_start(chosen)
         self.wake(now if chosen.claim.claimed_at is None else chosen.claim.due)
@@ -486,7 +495,8 @@ class Scheduler:
         """Start all machines of one target without a pause; those that are hardest to place first."""
         chosen = max(draws.first_in_line(ready), key=lambda one: placement.needs(one.definition))
         _pass_over(ready, Rule.SHARE_OTHER)
-        self.choice, self.chosen_at = draws.by_share([chosen]), now
+        self.choice = draws.by_share([chosen])
+        self.chosen_at = now
         self.deciding_for = chosen
         self._starts(now).start_turn(chosen)
         self.wake(now)

@@ -34,7 +34,8 @@ class Verdicts(msgspec.Struct):
         return self.found + self.failed + self.no_work
 
     def add(self, now: float, *, found: int = 0, failed: int = 0, no_work: int = 0) -> None:
-        kept, self._at = math.exp(min(0.0, self._at - now) / DECAY_SECONDS), max(now, self._at)
+        kept = math.exp(min(0.0, self._at - now) / DECAY_SECONDS)
+        self._at = max(now, self._at)
         self.found = max(0.0, kept * self.found + found)
         self.failed = kept * self.failed + failed
         self.no_work = kept * self.no_work + no_work
@@ -79,7 +80,8 @@ class SelfCheck(msgspec.Struct):
     def note_proof(self, machine: OwnMachine, now: float) -> None:
         """Note that a machine found work. That is not enough where jobs have failed after it."""
         self.verdicts.add(now, found=1)
-        self.nowork_at, self.nowork_strikes = None, 0
+        self.nowork_at = None
+        self.nowork_strikes = 0
         if not self.failed_jobs.count:
             self.note_success(machine)
 
@@ -87,7 +89,9 @@ class SelfCheck(msgspec.Struct):
         """Note that a machine did well. One from before the failures says nothing about them."""
         if self.failed_jobs.count and machine.busy_since < self.failed_jobs.since:
             return
-        self.failed_jobs, self.cause, self.strikes = FailedJobs(), Cause.JOBS, 0
+        self.failed_jobs = FailedJobs()
+        self.cause = Cause.JOBS
+        self.strikes = 0
         if not (machine.proved_by_age and machine.unfinished):  # it may hang
             self.doubted_until = -math.inf
         if machine.created_at >= self.suspicion.since:
@@ -122,7 +126,8 @@ class SelfCheck(msgspec.Struct):
         if self.nowork_at is None or newest_start <= self.nowork_at:
             return False
         self.nowork_strikes = min(STRIKES_MAX, self.nowork_strikes + 1)
-        self.nowork_at, self._has_new_nowork = None, True
+        self.nowork_at = None
+        self._has_new_nowork = True
         return True
 
     def note_error(self, machine: OwnMachine, outcome: Outcome, now: float) -> None:
@@ -138,7 +143,8 @@ class SelfCheck(msgspec.Struct):
         else:
             return  # it counts as a machine without work
         if machine.created_at >= max(self._struck_at, self.suspicion.until):
-            self.strikes, self._struck_at = min(STRIKES_MAX, self.strikes + 1), now
+            self.strikes = min(STRIKES_MAX, self.strikes + 1)
+            self._struck_at = now
             self._has_new_error = True
 
     def review(
@@ -149,8 +155,10 @@ class SelfCheck(msgspec.Struct):
         self.cause = (
             cause_of(failed, self._struck_at, others(), now) if failed.outnumber(machines) else Cause.JOBS
         )
-        has_new_error, self._has_new_error = self._has_new_error, False
-        has_new_nowork, self._has_new_nowork = self._has_new_nowork, False
+        has_new_error = self._has_new_error
+        self._has_new_error = False
+        has_new_nowork = self._has_new_nowork
+        self._has_new_nowork = False
         if now < self.suspicion.until:
             return
         if has_new_error:

@@ -54,14 +54,19 @@ class ShareMemory(msgspec.Struct):
         if (terms := terms_of(self.capacity.host.settings.targets)) != self._terms:
             if self._has:
                 self._advance(now)
-            self._terms, self._has, self._uses = terms, {}, {}
+            self._terms = terms
+            self._has = {}
+            self._uses = {}
 
     def review(self, members: CountedMembers, space_capacity: float, now: float) -> None:
         """Set the factors of all targets, if it is time or other factories count than before."""
         if now < self._review_at and members is self._members:
             return
-        self._members, self._review_at = members, now + self._review_seconds
-        targets, parts, found = self.capacity.targets, self._terms.parts, {}
+        self._members = members
+        self._review_at = now + self._review_seconds
+        targets = self.capacity.targets
+        parts = self._terms.parts
+        found = {}
         self.balances = {}
         if self.half_life_seconds and members.rules.remembers_shares:
             self._count_machines(now)
@@ -101,7 +106,9 @@ class ShareMemory(msgspec.Struct):
         return uses
 
     def _count_machines(self, now: float) -> None:
-        targets, parts, weight = self.capacity.targets, self._terms.parts, self.capacity.host.settings.weight
+        targets = self.capacity.targets
+        parts = self._terms.parts
+        weight = self.capacity.host.settings.weight
         has = {name: targets[name].local.counts(now).processors * weight for name in parts}
         if has == self._has:
             return

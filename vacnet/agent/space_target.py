@@ -129,7 +129,8 @@ class SpaceTarget(msgspec.Struct):
 
     def choose_source(self, rules: Rules, *, is_offered: bool) -> bool:
         """Follow the settings and the version of the rules; return whether that is a change."""
-        target, kind = self.local.target, DemandSource
+        target = self.local.target
+        kind = DemandSource
         if target.is_long_running:
             kind = LongRunningDemand
         elif is_offered and target.has_count and rules.knows_demand:
@@ -178,8 +179,12 @@ class SpaceTarget(msgspec.Struct):
 
         `find_contention` completes the `scale`. It looks at all targets, and only a back-off needs that.
         """
-        self._scale, self._own = scale, None
-        local, window, hold, restarts = self.local, self.local.window, self.local.hold, self.local.restarts
+        self._scale = scale
+        self._own = None
+        local = self.local
+        window = self.local.window
+        hold = self.local.hold
+        restarts = self.local.restarts
         self._read_rows(members, now)
         status = self._update_window(settings, now)
         status = self._back_off_if_due(status, settings, find_contention, now)
@@ -216,7 +221,8 @@ class SpaceTarget(msgspec.Struct):
     @property
     def _awaits_later_answers(self) -> bool:
         """Whether an empty queue has yet to end a back-off, release jobs or excuse machines."""
-        local, own = self.local, self.local.jobs
+        local = self.local
+        own = self.local.jobs
         is_set_aside = self.status.jobs_set_aside or own.set_aside.stayed
         return bool(local.window.streak or is_set_aside or own.unjudged or local.nowork_ends)
 
@@ -230,13 +236,15 @@ class SpaceTarget(msgspec.Struct):
         report = self.totals.reports[factory]
         repeated = replace(report.row, waiting_at=row.waiting_at, asking_seconds=row.asking_seconds)
         self.totals.put(replace(report, row=repeated))
-        answer, answered_at = self.totals.maxima.answer, self.totals.maxima.answered_at
+        answer = self.totals.maxima.answer
+        answered_at = self.totals.maxima.answered_at
         self.status = replace(self.status, answer=answer, answered_at=answered_at)
         self.status_with_us = replace(self.status_with_us, answer=answer, answered_at=answered_at)
         self._set_validity(now)
 
     def ask_if_due(self, now: float) -> Iterator[AskQueue]:
-        local, status = self.local, self.status
+        local = self.local
+        status = self.status
         if now < local.queue.due:
             return
         if local.queue.should_ask(local.target, self.factory, self.totals.reports.values(), now):
@@ -252,7 +260,8 @@ class SpaceTarget(msgspec.Struct):
 
     def effect_of_answers(self, now: float) -> tuple[object, ...]:
         """Return all that an answer of the queue may change for a decision."""
-        status, is_doubted = self.status, now < self.local.self_check.doubted_until
+        status = self.status
+        is_doubted = now < self.local.self_check.doubted_until
         overflow = self.overflow and self.overflow.machines
         return status.state, status.demand, status.jobs_set_aside, is_doubted, overflow
 
@@ -383,7 +392,9 @@ class SpaceTarget(msgspec.Struct):
 
     def _open_if_due(self, status: TargetStatus, now: float) -> TargetStatus:
         """Mark the window as open if there are enough tickets, or if its first strays closed the target."""
-        local, number, started_at = self.local, status.window.number, status.proof_started_at
+        local = self.local
+        number = status.window.number
+        started_at = status.proof_started_at
         is_first_stray = started_at is not None and self._strays.note_proof(number, started_at, now)
         if status.state is not WindowState.OPEN and not is_first_stray:
             return status
@@ -408,7 +419,8 @@ class SpaceTarget(msgspec.Struct):
         own = own_report(self.local, settings, now)
         self._put(own, now)
         if own != self._own:
-            self._own, self._sum = own, None
+            self._own = own
+            self._sum = None
 
     def _sum_of_rows(self, now: float) -> TargetStatus:
         if self._sum is None:
@@ -418,7 +430,8 @@ class SpaceTarget(msgspec.Struct):
 
     def _learn(self, status: TargetStatus, now: float) -> bool:
         """Learn from machines elsewhere and from the time; return whether that changes the status."""
-        local, window = self.local, self.local.window
+        local = self.local
+        window = self.local.window
         learned = local.learn(
             status.proof_age_seconds, status.nowork_life_seconds, status.proof_started_at, now
         )

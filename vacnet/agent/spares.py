@@ -62,7 +62,8 @@ def replace_machine(target: ScheduledTarget, machine: OwnMachine, now: float) ->
 
 def edit(target: ScheduledTarget, definition: Target, now: float) -> None:
     """Give a target its definition. After an edit, idle machines go, unless `replacing` sees to them."""
-    before, local = target.local.digest, target.local
+    before = target.local.digest
+    local = target.local
     local.define(definition)
     if target.rollout.follow_revision(local) or local.digest != before:
         target.space.edited(now)
@@ -95,7 +96,8 @@ class Spares(msgspec.Struct):
 
     def allowed(self, target: ScheduledTarget) -> int:
         """Return how many more spare machines the space has room and share for; 0 if none can start here."""
-        status, definition = target.space.status, target.definition
+        status = target.space.status
+        definition = target.definition
         if (
             not status.demand.spare_wanted
             or StartCheck(target, self.capacity, self.now).first_unmet() is not None
@@ -130,7 +132,8 @@ class Spares(msgspec.Struct):
         shares = sum(one.definition.target_share for one in self.capacity.targets.values() if one.has_share)
         own = self.space_capacity * target.definition.target_share / shares
         left = deficit(target.name, [one.contender() for one in (target, *with_work)], self.space_capacity)
-        spare, status = float(target.demand.spare), target.space.status
+        spare = float(target.demand.spare)
+        status = target.space.status
         if target.space.replacement.is_active and status.workers:  # outdated ones may have another size
             spare *= status.worker_processors / status.workers / size
         return math.floor(min(own / work - spare, left / work) + ROUNDING)
@@ -166,7 +169,8 @@ class Spares(msgspec.Struct):
 
     def _is_wanted_here(self, target: ScheduledTarget) -> bool:
         """Return False if this host should begin no job of the target, or keeps room for a larger machine."""
-        check, facts = StartCheck(target, self.capacity, self.now), self.capacity.host.facts
+        check = StartCheck(target, self.capacity, self.now)
+        facts = self.capacity.host.facts
         if facts.draining or any(CONSTRAINTS[rule](check) for rule in NOT_WANTED):
             return False
         has_time = placement.has_time(target.definition, self.capacity.whole(), self.now)
@@ -190,7 +194,8 @@ class Spares(msgspec.Struct):
     def _has_missed_jobs(self, target: ScheduledTarget, machine: OwnMachine) -> bool:
         if not machine.jobs:
             return False
-        status, since = target.space.status, max(machine.created_at, target.space.source.stuck_since)
+        status = target.space.status
+        since = max(machine.created_at, target.space.source.stuck_since)
         if not self._has_passed(since + self._patience(target)):
             return False
         if status.demand.is_known and has_found_work(status, status.answer.asked_at):
@@ -212,5 +217,6 @@ def _own_surplus(target: ScheduledTarget) -> int:
     slots = surplus_slots(target.space.status, is_in_reserve=target.space.overflow is not None)
     if not slots:
         return 0
-    each, ahead = target.definition.slots_each, sum(row.jobs_unproven for row in rows_ahead(target))
+    each = target.definition.slots_each
+    ahead = sum(row.jobs_unproven for row in rows_ahead(target))
     return max(0, slots // each - ahead // each)

@@ -37,7 +37,8 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
 
     def claim_or_start(self, target: ScheduledTarget) -> None:
         """Start a machine if the target is open and all hosts together cannot start too many; else claim."""
-        claim, status = target.claim, target.status
+        claim = target.claim
+        status = target.status
         processors = self._size(target, _jobs_of_turn(target) or status.demand.unserved)
         is_open = status.state is WindowState.OPEN
         if is_open and not (tickets.is_capped(target.definition) or self._has_few_jobs(target)):
@@ -50,7 +51,8 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
 
     def start_turn(self, target: ScheduledTarget) -> None:
         """Start all machines that fall to this factory, for the jobs that its queue has counted."""
-        definition, jobs = target.definition, _jobs_of_turn(target)
+        definition = target.definition
+        jobs = _jobs_of_turn(target)
         while jobs > 0 and StartCheck(target, self.capacity, self.now).first_unmet() is None:
             processors = self._size(target, jobs)
             self._start(target, OPEN_TICKET, processors)
@@ -58,8 +60,10 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
 
     def start_claimed(self, target: ScheduledTarget) -> bool:
         """Start the claimed machines, as far as better claims leave any; return whether they do."""
-        claim, size = target.claim, target.claim.size
-        number, machines = OPEN_TICKET if claim.open else claim.ticket, claim.machines
+        claim = target.claim
+        size = target.claim.size
+        number = OPEN_TICKET if claim.open else claim.ticket
+        machines = claim.machines
         if _fitting(target, size, self.capacity.unclaimed(self.now)) < machines:  # the settings were edited
             claim.withdraw()
             target.space.mark_changed()
@@ -80,7 +84,8 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
 
     def _size(self, target: ScheduledTarget, jobs: int) -> int:
         """Return the processors of the next machine, which is for so many jobs if that is known."""
-        definition, status = target.definition, target.status
+        definition = target.definition
+        status = target.status
         most = min(
             self.capacity.machine_size(target, self.now), tickets.processors_left(status, status.claims)
         )
@@ -105,7 +110,8 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         That is as many as this factory would start without a cap while a claim waits, but no more than its
         part of the machines that the cap still allows.
         """
-        definition, status = target.definition, target.status
+        definition = target.definition
+        status = target.status
         if not self.rules.by_size or processors < definition.max_processors:
             return 1
         allowed = placement.startable(status, self.space_processors, target.claim.factory)
@@ -119,7 +125,9 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
 
     def _start(self, target: ScheduledTarget, number: int, processors: int) -> None:
         """Start a machine, and release the room that was claimed or kept for it."""
-        local, status, now = target.local, target.status, self.now
+        local = target.local
+        status = target.status
+        now = self.now
         target.claim.withdraw()
         if target.is_behind:
             target.reservation.renew(now)

@@ -30,5 +30,6 @@ class Timer(msgspec.Struct):
 
     def fire(self, now: float) -> Woke:
         """Stop the timer, and return the event that wakes the agent and tells it how late that is."""
-        late, self.due = max(0.0, now - self.due), math.inf
+        late = max(0.0, now - self.due)
+        self.due = math.inf
         return Woke(late)

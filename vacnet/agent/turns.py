@@ -35,13 +35,16 @@ class Turns(msgspec.Struct, frozen=True):
 
     def places(self, target: ScheduledTarget) -> dict[str, Place]:
         """Return the places of all candidates in this factory's tier, and its own."""
-        space, factory = target.space, target.claim.factory
+        space = target.space
+        factory = target.claim.factory
         row = self.announced.get(target.name) or target.local.row(self.now)
         row = replace(row, doubted=row.doubted or target.local.fitness is not host_order.Fitness.FIT)
         own = TargetReport(factory, live=True, keeps_tickets=True, row=row)
-        tier, candidates = space.tier_of(factory), space.status.candidates
+        tier = space.tier_of(factory)
+        candidates = space.status.candidates
         reports = (own, *(space.totals.reports[name] for name in candidates if space.tier_of(name) == tier))
-        is_counted, spreads = space.status.demand.is_dealt, _spreads(target)
+        is_counted = space.status.demand.is_dealt
+        spreads = _spreads(target)
         return {
             one.factory: host_order.place_of(
                 one, has_started=is_counted and space.has_started(one.factory), spreads=spreads
@@ -51,7 +54,8 @@ class Turns(msgspec.Struct, frozen=True):
 
     def for_counted_jobs(self, target: ScheduledTarget) -> bool:
         """Update this host's turn for an open target whose jobs are counted; return whether it has come."""
-        status, turn = target.space.status, target.turn
+        status = target.space.status
+        turn = target.turn
         wanted = min(tickets.jobs_left(status, status.claims), tickets.machines_left(status))
         if not wanted:
             turn.reset()
@@ -61,10 +65,12 @@ class Turns(msgspec.Struct, frozen=True):
             wanted = min(wanted, overflow.machines)
         if self.now < (heard_at := self._others_heard_at(target)):
             turn.reset()
-            turn.due, target.reason = heard_at, Reason(target.name, Rule.CAP_CLAIMED)
+            turn.due = heard_at
+            target.reason = Reason(target.name, Rule.CAP_CLAIMED)
             return False
         places = self.places(target)
-        own, room = places[target.claim.factory], self.capacity.can_start(target, self.now)
+        own = places[target.claim.factory]
+        room = self.capacity.can_start(target, self.now)
         if not (own.is_full or own.has_started):  # the others count on no more room than they know of
             room = min(room, own.room)
         most = wanted if self.packs else host_order.even_part(wanted, places.values())
@@ -83,9 +89,12 @@ class Turns(msgspec.Struct, frozen=True):
 
     def for_open_target(self, target: ScheduledTarget) -> bool:
         """Do the same for an open target without a count. Any host may go unless room is to spare."""
-        status, turn, factory = target.space.status, target.turn, target.claim.factory
+        status = target.space.status
+        turn = target.turn
+        factory = target.claim.factory
         allowed = placement.startable(status, self.space_processors, factory)
-        wanted, places = min(allowed, tickets.machines_left(status), target.machines_due), self.places(target)
+        wanted = min(allowed, tickets.machines_left(status), target.machines_due)
+        places = self.places(target)
         has_spare_room = 0 < wanted < sum(min(host_order.BATCH, place.room) for place in places.values())
         if not has_spare_room or target.local.open_vacancies(self.now) or target.processors_kept:
             turn.reset()
@@ -98,10 +107,12 @@ class Turns(msgspec.Struct, frozen=True):
 
     def for_tickets(self, target: ScheduledTarget) -> Turn | None:
         """Return the ticket of a growing target that this host should claim; None if none is free."""
-        status, factory = target.space.status, target.claim.factory
+        status = target.space.status
+        factory = target.claim.factory
         if not (free := list(tickets.free_tickets(status, except_factory=factory))[: target.machines_due]):
             return None
-        places, busy = self.places(target), {claim.factory for claim in status.claims}
+        places = self.places(target)
+        busy = {claim.factory for claim in status.claims}
         line = host_order.line_of(places[factory], places.values(), len(free), TICKETS_PER_HOST)
         ahead = sum(place < places[factory] for name, place in places.items() if name not in busy)
         return Turn(free[ahead % len(free)], line.rank)

@@ -32,7 +32,8 @@ def review_versions(
     """Note for which targets this host is behind, and which of them wait for a push that it has missed."""
     missed = None
     for target in targets:
-        own, includes = target.rollout, host.facts.versions.get(target.name, NO_VERSION).includes
+        own = target.rollout
+        includes = host.facts.versions.get(target.name, NO_VERSION).includes
         own.is_behind = target.space.totals.maxima.version > includes
         own.stands_by = own.is_behind and not (
             own.vacancies or any(map(own.is_outdated, target.local.unfinished()))
@@ -79,7 +80,8 @@ def runs_version(target: ScheduledTarget, capacity: Capacity) -> bool:
 
 def leaves_successors_to_others(target: ScheduledTarget, now: float) -> bool:
     """Return whether this host is behind, and all that is missing are workers of the new version."""
-    space, sums = target.space, target.space.replacement
+    space = target.space
+    sums = target.space.replacement
     if not (target.rollout.stands_by and sums.is_active) or sums.is_stopped:
         return False
     if not target.definition.is_long_running:

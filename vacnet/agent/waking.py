@@ -43,13 +43,15 @@ class WakeOrders(msgspec.Struct):
 
         It waits for the verdict of a probe that is running, because that may have looked too early.
         """
-        window, is_probing = status.window, status.state is WindowState.PROBING
+        window = status.window
+        is_probing = status.state is WindowState.PROBING
         has_found_work = (status.proof_started_at or -math.inf) > (self.ordered_at or now)
         if now < self.due(status, now) or (is_probing and status.taken and not has_found_work):
             return None
         again = self._was_in_vain(status, now)
         self._gap_seconds = min(GAP_SECONDS_MAX, 2 * self._gap_seconds) if again else GAP_SECONDS_MIN
-        self.ordered_at, self._woken_at = None, now
+        self.ordered_at = None
+        self._woken_at = now
         if not (
             status.state is WindowState.BACK_OFF or (is_probing and not (window.is_woken or status.claims))
         ):

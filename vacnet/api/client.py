@@ -166,7 +166,8 @@ class Client:
     def accounting(self, since: int, until: int, factory: str = "") -> Iterator[Accounting]:
         """Yield the machines that ended between two times (Unix seconds), in several answers if necessary."""
         path = f"/v1/factories/{quote(factory, safe='')}/accounting" if factory else "/v1/accounting"
-        after, more = 0, True
+        after = 0
+        more = True
         while more:
             answer = self._get(path, Accounting, after=after, since=since, until=until)
             yield answer
@@ -331,36 +332,45 @@ class Client:
             connection.close()
 
     def _explain(self, error: Exception) -> ClientError:
-        path, exit_code = self.socket_path, Exit.NO_DAEMON
+        path = self.socket_path
+        exit_code = Exit.NO_DAEMON
         why = " ".join(str(getattr(error, "strerror", None) or error).split())[:200]
         match error:
             case FileNotFoundError() | ConnectionRefusedError():
-                code, text = "control.no-factory", f"no factory is listening on {path}"
+                code = "control.no-factory"
+                text = f"no factory is listening on {path}"
                 remedy = (
                     "run `systemctl start vacnet` or `vacnet run`, or choose another factory with --config, "
                     "--socket or VACNET_SOCKET"
                 )
             case PermissionError():
-                code, exit_code = "control.no-permission", Exit.NO_PERMISSION
+                code = "control.no-permission"
+                exit_code = Exit.NO_PERMISSION
                 users, remedy = _who_may_use(path)
                 text = f"you are not allowed to use {path}: only {users}"
             case TimeoutError():
-                code, exit_code = "control.timeout", Exit.TOO_SLOW
+                code = "control.timeout"
+                exit_code = Exit.TOO_SLOW
                 text = f"the factory at {path} did not respond within {self.timeout_seconds:g} s"
                 remedy = "see the factory's log, and check whether the host is overloaded"
             case BlockingIOError():
-                code, exit_code = "control.not-accepting", Exit.TOO_SLOW
+                code = "control.not-accepting"
+                exit_code = Exit.TOO_SLOW
                 text = f"the factory at {path} is not accepting connections, because it is overloaded or hung"
                 remedy = "try again in a minute; if that fails, restart the factory (machines keep running)"
             case ConnectionResetError() | BrokenPipeError() | http.client.IncompleteRead():
-                code, text = "control.cut-off", f"the factory at {path} stopped before finishing its response"
+                code = "control.cut-off"
+                text = f"the factory at {path} stopped before finishing its response"
                 remedy = "see the factory's log"
             case OSError():
-                code, text = "control.bad-socket", f"the socket {path} cannot be used ({why})"
+                code = "control.bad-socket"
+                text = f"the socket {path} cannot be used ({why})"
                 remedy = "check the path"
             case _:
-                code, exit_code = "control.not-a-factory", Exit.PROTOCOL
-                text, remedy = f"the program listening at {path} is not a factory ({why})", "check the path"
+                code = "control.not-a-factory"
+                exit_code = Exit.PROTOCOL
+                text = f"the program listening at {path} is not a factory ({why})"
+                remedy = "check the path"
         return ClientError(code, text, remedy, exit_code=exit_code)
 
 
@@ -403,7 +413,8 @@ def _decode(body: bytes, status: int, answer: type[_Answer]) -> _Answer:
 
 
 def _undecodable(error: msgspec.MsgspecError) -> ClientError:
-    text, remedy = f"the response cannot be decoded ({error})", "check that the socket belongs to a factory"
+    text = f"the response cannot be decoded ({error})"
+    remedy = "check that the socket belongs to a factory"
     return ClientError("control.bad-answer", text, remedy, exit_code=Exit.PROTOCOL)
 
 

@@ -111,7 +111,8 @@ class TargetProblem(Problem, frozen=True, kw_only=True):
 
 START_OR_REMOVE = "start it, or run `vacnet peers remove HOST` if it is gone for good"
 """What to do about a host that was stopped and has not come back."""
-DISK_FREE_PERCENT_WARNING, DISK_FREE_PERCENT_CRITICAL = 10, 5
+DISK_FREE_PERCENT_WARNING = 10
+DISK_FREE_PERCENT_CRITICAL = 5
 
 
 def percent_free(free_bytes: int, total_bytes: int) -> float:

@@ -25,7 +25,8 @@ class Output(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 def decode_output(chunks: Iterable[bytes]) -> Iterator[Output]:
     """Yield the documents of a stream; raise `msgspec.MsgspecError` if it has anything else."""
-    decoder, rest = msgspec.json.Decoder(Output), b""
+    decoder = msgspec.json.Decoder(Output)
+    rest = b""
     for chunk in chunks:
         *documents, rest = (rest + chunk).split(b"\n")
         yield from map(decoder.decode, filter(None, documents))

@@ -41,17 +41,21 @@ def count_processors(factories: Iterable[FactoryState]) -> ProcessorCounts:
     """
     in_use = idle = drained = silent = reserve = 0
     for factory in factories:
-        by_target, total = factory.processors_by_target, factory.processors_total
+        by_target = factory.processors_by_target
+        total = factory.processors_total
         used = max(0, total - factory.processors_free) if by_target is None else sum(by_target.values())
         free = total - used if total > used else 0
         if factory.overflow_after_seconds:  # in any state, or each restart of a cloud would swell the total
-            reserve, free = reserve + free, 0
+            reserve = reserve + free
+            free = 0
         if factory.is_live and _STARTS_NOTHING.isdisjoint(factory.flags):
-            in_use, idle = in_use + used, idle + free
+            in_use = in_use + used
+            idle = idle + free
         elif factory.is_silent:
             silent += used + free
         else:
-            in_use, drained = in_use + used, drained + free
+            in_use = in_use + used
+            drained = drained + free
     total = in_use + idle + drained + silent
     return ProcessorCounts(
         total=total, in_use=in_use, idle=idle, drained=drained, silent=silent, reserve=reserve

@@ -24,7 +24,11 @@ BANDS_MAX = 16
 BACK_OFF_RATIO_MIN = 0.05
 """A back-off is marked if the target had at least this fraction of the processors."""
 
-UPDATE, DRAIN, SILENT, BACK_OFF, HOLD = "update", "drain", "silent", "back-off", "hold"
+UPDATE = "update"
+DRAIN = "drain"
+SILENT = "silent"
+BACK_OFF = "back-off"
+HOLD = "hold"
 _TEXTS = {
     UPDATE: ("vacnet {version} on {who}", "hosts"),
     DRAIN: ("drain of {who}", "hosts"),
@@ -99,7 +103,8 @@ class Sample(msgspec.Struct, frozen=True):
 
 def point_of(space: Space) -> Point:
     """Return the processors of a space at one moment."""
-    counts, by_target = processors_of(space), in_use_by_target(space)
+    counts = processors_of(space)
+    by_target = in_use_by_target(space)
     kinds = {target.name: _KINDS.get(target.model, OTHERS) for target in space.targets}
     by_kind: dict[str, float] = defaultdict(float)
     for name, processors in by_target.items():
@@ -168,7 +173,8 @@ def timeline_of(
     step = (until - since) / points
     means = [Mean() for _ in range(points)]
     for sample in samples if step > 0 else ():
-        begin, end = (sample.time - since) / step, (sample.time + sample.seconds - since) / step
+        begin = (sample.time - since) / step
+        end = (sample.time + sample.seconds - since) / step
         for index in range(max(0, math.floor(begin)), min(points, math.ceil(end))):
             means[index].add(sample.point, min(end, index + 1) - max(begin, index))
     known = sorted((mark for mark in marks if mark.time <= until), key=lambda mark: mark.time)
@@ -195,14 +201,16 @@ def last_update(marks: Iterable[Mark]) -> Mark | None:
 
 def merge_marks(marks: list[Mark]) -> Mark:
     """Return one mark for several of the same kind, oldest first. Of updates, the last version is told."""
-    first, last = marks[0], marks[-1]
+    first = marks[0]
+    last = marks[-1]
     names = {name for mark in marks if mark.version == last.version for name in mark.names}
     return mark_of(first.time, first.kind, names, last.version) if names and len(marks) > 1 else first
 
 
 def mark_of(time: float, kind: str, names: Iterable[str], version: str = "") -> Mark:
     """Return a mark about some factories or targets."""
-    (text, things), about = _TEXTS[kind], tuple(sorted(names))
+    text, things = _TEXTS[kind]
+    about = tuple(sorted(names))
     short = (name.partition(".")[0] if things == "hosts" else name for name in about)
     who = ", ".join(short) if len(about) <= NAMES_MAX else f"{len(about)} {things}"
     return Mark(time, kind, text.format(who=who, version=version), about, version)

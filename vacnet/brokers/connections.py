@@ -84,7 +84,9 @@ class Link:
         return await self._connect(self.server.host, self.server.port)
 
     async def _connect(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        loop, reader, server = asyncio.get_running_loop(), _LimitedReader(), self.server
+        loop = asyncio.get_running_loop()
+        reader = _LimitedReader()
+        server = self.server
         protocol = asyncio.StreamReaderProtocol(reader)
         try:
             transport, _ = await (
@@ -138,7 +140,8 @@ class Link:
 
 def _make_tls(server: Server, ca_file: str) -> ssl.SSLContext:
     """Follow the options that Celery and redis-py take in an address."""
-    context, options = tls_context(ca_file), server.options
+    context = tls_context(ca_file)
+    options = server.options
     trusts_all = options.get("ssl_cert_reqs", "").lower() in {"none", "cert_none"}
     if trusts_all or options.get("ssl_check_hostname", "").lower() == "false":
         context.check_hostname = False

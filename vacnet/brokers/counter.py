@@ -41,7 +41,8 @@ class QueueVariables:
 
     async def expanded(self, target: Target, queue: Queue) -> Queue:
         """An edit of the variables' file changes the revision of a target that has one."""
-        last, now = self._last, time.monotonic()
+        last = self._last
+        now = time.monotonic()
         if last and last.target is target and target.revision and now < last.at + REREAD_SECONDS:
             return last.queue
         if queue.has_variables and target.environment_file:
@@ -99,7 +100,9 @@ class QueueCounter:
 
     async def close(self) -> None:
         """Drop the connections, and forget what they have seen."""
-        failover, self.failover, self._awaits_job = self.failover, None, False
+        failover = self.failover
+        self.failover = None
+        self._awaits_job = False
         if failover:
             await failover.close()
 

@@ -34,7 +34,9 @@ class _Backlog(msgspec.Struct):
     def follow(self, waiting: int, waiting_in_use: int) -> None:
         # The nodes of a cluster show one queue. While it only grows, none can show less than another did.
         is_separate = waiting_in_use < self.waiting or waiting < self.waiting_in_use
-        self.waiting, self.waiting_in_use, self.polls = waiting, waiting_in_use, self.polls + 1
+        self.waiting = waiting
+        self.waiting_in_use = waiting_in_use
+        self.polls = self.polls + 1
         self.is_stranded |= is_separate and self.polls >= STRANDED_POLLS
 
 
@@ -42,7 +44,8 @@ class Failover:
     """All addresses of one queue, whose variables must be filled in."""
 
     def __init__(self, queue: Queue, ca_file: str, on_change: Callable[[], None]) -> None:
-        self.queue, self.ca_file = queue, ca_file
+        self.queue = queue
+        self.ca_file = ca_file
         self._pollers = [Poller(queue, server, ca_file, on_change) for server in queue.servers()]
         self.in_use = self._pollers[0]
         self._backlogs: dict[Poller, _Backlog] = {}

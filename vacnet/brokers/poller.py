@@ -57,15 +57,18 @@ class Poller:
         await self._drop_client()
 
     async def _drop_client(self) -> None:
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client:
             await client.close()
 
     async def count(self, *, may_share: bool = False) -> Count | None:
         """Do the same as `poll` without the cost of a task, for a caller that waits for the result."""
-        count, self._may_share = None, may_share
+        count = None
+        self._may_share = may_share
         try:
-            count, self.problem = await self._count(), None
+            count = await self._count()
+            self.problem = None
         except RefusedError as error:
             self.problem = invalid(error)
         except ProblemError as error:

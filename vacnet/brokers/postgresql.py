@@ -98,7 +98,8 @@ class PostgresqlClient(Client):
     async def count(self) -> Count:
         if self._key not in _POOLS:
             _POOLS[self._key] = _Pool()
-        pool, last = _POOLS[self._key], self._last
+        pool = _POOLS[self._key]
+        last = self._last
         pool.clients.add(self)
         waiting, running = _read_counts(await pool.fetch(self._query, self._login))
         has_moved = last is not None and (waiting < last.waiting or running != last.running)
@@ -172,7 +173,8 @@ def _read_counts(rows: Rows) -> tuple[int, int | None]:
     if len(rows) != 1:
         what = f"{len(rows)} rows"
     elif None in (values := list(rows[0])):
-        what, remedy = "NULL", "use count(*), or coalesce(..., 0)"
+        what = "NULL"
+        remedy = "use count(*), or coalesce(..., 0)"
     else:
         match [parse_number(str(value)) for value in values]:
             case [int(waiting)]:

@@ -25,7 +25,8 @@ class Link:
         """Below 0, the connection has been closed."""
         self.has_tls = False
         """Whether the server has agreed to TLS."""
-        self._tls, self._needs_tls = tls, needs_tls
+        self._tls = tls
+        self._needs_tls = needs_tls
         self._loop = asyncio.get_running_loop()
 
     def __getattr__(self, name: str) -> Any:

@@ -75,7 +75,8 @@ class Connection:
     """A connection that has logged in."""
 
     def __init__(self, client: asyncpg.Connection, link: Link) -> None:
-        self.client, self.link = client, link
+        self.client = client
+        self.link = link
         self.opened_at = time.monotonic()
 
     async def begin(self, statements: str = "") -> None:

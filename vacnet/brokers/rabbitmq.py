@@ -97,7 +97,8 @@ class RabbitClient(Client):
     """A `Client` for all kinds of queues on RabbitMQ."""
 
     def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
-        self._kind, self._names = queue.kind, queue.names()
+        self._kind = queue.kind
+        self._names = queue.names()
         self._delay_names = [f"{name}.DQ" for name in self._names if queue.kind is QueueKind.DRAMATIQ]
         self._link = Link(server, ca_file)
         self._api = (
@@ -110,7 +111,8 @@ class RabbitClient(Client):
 
     async def count(self) -> Count:
         self._link.renew_limit()
-        before, self._ready = self._ready, await self._ask_broker()
+        before = self._ready
+        self._ready = await self._ask_broker()
         waiting = self._total(self._ready)
         has_moved = any(ready < before.get(name, 0) for name, ready in self._ready.items())
         if self._api is None:

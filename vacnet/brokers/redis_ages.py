@@ -44,26 +44,31 @@ class Ages:
     """Celery's messages and the entries of plain lists have no time. The base of all other kinds."""
 
     def __init__(self, run: Run, prefix: str, names: Iterable[str]) -> None:
-        self._run, self._prefix, self._names = run, prefix, tuple(names)
+        self._run = run
+        self._prefix = prefix
+        self._names = tuple(names)
         self._first_seen: dict[int, float] = {}
         """By the hash of a job."""
         self._empty_at = -math.inf
         self._may_read = True
 
     def note_empty(self, now: float) -> None:
-        self._first_seen, self._empty_at = {}, now
+        self._first_seen = {}
+        self._empty_at = now
 
     def forget_jobs(self) -> None:
         self._first_seen = {}
 
     async def oldest_seconds(self, ends: Ends, now: float) -> float | None:
         """Return None if it is unknown. `now` is the Unix time."""
-        jobs, seen = {hash(job) for pair in ends.values() for job in pair}, self._first_seen
+        jobs = {hash(job) for pair in ends.values() for job in pair}
+        seen = self._first_seen
         self._first_seen = {job: seen.get(job, now) for job in jobs}
         try:
             queued = await self._queued_times(ends, now) if self._may_read else []
         except ResponseError:  # a user may be allowed to count jobs, but not to read them
-            queued, self._may_read = [], False
+            queued = []
+            self._may_read = False
         # A job's own time is better, because an application may give the same id to one job after another.
         times = [at for at in queued if 0 < at <= now] or [seen[job] for job in jobs if job in seen]
         return max(0.0, now - min(times)) if times else None

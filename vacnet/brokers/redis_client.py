@@ -58,7 +58,8 @@ class RedisClient(Client):
     can_share = True
 
     def __init__(self, queue: Queue, server: Server, ca_file: str, on_change: Callable[[], None]) -> None:
-        self._server, self._ca_file = server, ca_file
+        self._server = server
+        self._ca_file = ca_file
         self._pipeline: RedisPipeline | None = None
         self._layout = LAYOUTS[queue.kind](queue, server, self._run)
         self._lists = self._layout.lists()
@@ -101,7 +102,9 @@ class RedisClient(Client):
             raise
 
     async def close(self) -> None:
-        pipeline, self._pipeline, self._generation = self._pipeline, None, None
+        pipeline = self._pipeline
+        self._pipeline = None
+        self._generation = None
         self._watch = ()
         if pipeline:
             await pipeline.leave(self)
@@ -129,7 +132,9 @@ class RedisClient(Client):
 
     def _choose_keys(self, *, guesses: bool) -> None:
         self._layout.guesses_keys = guesses
-        self._lists, self._entrances, self._last = self._layout.lists(), self._layout.entrances(), None
+        self._lists = self._layout.lists()
+        self._entrances = self._layout.entrances()
+        self._last = None
 
     async def _allowed_watch(self) -> tuple[Command, ...]:
         watch = (("MULTI",), ("EXEC",), ("WATCH", *self._lists))
@@ -164,12 +169,14 @@ class RedisClient(Client):
         jobs = await self._layout.count(lengths, time.time())
         ends = await self._ends(lengths)
         hashes = {key: (hash(first), hash(last)) for key, (first, last) in ends.items()}
-        last, self._last = self._last, _Snapshot(lengths, hashes, jobs.held)
+        last = self._last
+        self._last = _Snapshot(lengths, hashes, jobs.held)
         has_moved = last is not None and self._last.has_moved_since(last, was_written=was_written)
         running = None if jobs.running is None else jobs.running + min(jobs.for_later, 1)
         oldest_seconds = await self._oldest_seconds(jobs.waiting, ends, has_moved=has_moved)
         await self._read_counters()
-        self._generation, self._was_gap_reported = generation, False
+        self._generation = generation
+        self._was_gap_reported = False
         return Count(jobs.waiting, running, has_moved, is_replica, oldest_seconds, self._counters)
 
     def _was_unused(self) -> bool:
@@ -195,7 +202,8 @@ class RedisClient(Client):
             try:
                 self._counters = await self._layout.counters()
             except ResponseError:  # the user may only read the jobs
-                self._counters, self._may_read_counters = None, False
+                self._counters = None
+                self._may_read_counters = False
 
     def note_change(self, keys: set[str]) -> None:
         self._was_list_reported |= not keys.isdisjoint(self._lists)

@@ -170,7 +170,8 @@ class RedisConnection(Connection):
         on_loss()
 
     async def stop_listening(self) -> None:
-        listener, self._listener = self._listener, None
+        listener = self._listener
+        self._listener = None
         if listener:
             listener.cancel()
             await asyncio.wait([listener])

@@ -53,7 +53,8 @@ class Entries(Generic[T]):
     """Reads each entry of a hash only once: it never changes, and contains a job's arguments."""
 
     def __init__(self, key: str, kind: type[T]) -> None:
-        self._key, self._kind = key, kind
+        self._key = key
+        self._kind = kind
         self._known: dict[bytes, T | None] = {}
 
     async def read(self, run: Run, fields: list[bytes]) -> list[T]:
@@ -84,7 +85,8 @@ class Layout:
         prefix = queue.prefix or self.usual_prefix
         self.prefix = prefix and f"{prefix}:"
         self._names = queue.names()
-        self._server, self._run = server, run
+        self._server = server
+        self._run = run
 
     def lists(self) -> list[str]:
         """Return the lists that jobs pass through, and that nothing else changes."""
@@ -197,7 +199,9 @@ class _CeleryReader(SummaryReader[_HeldTasks]):
         # Workers recover only what is in the index.
         (tags,) = await run(("ZREVRANGE", f"{self._prefix}unacked_index", 0, READ_MAX - 1))
         held = await self._entries.read(run, tags)
-        due, for_later, now = Counter[Route](), Counter[Route](), time.time()
+        due = Counter[Route]()
+        for_later = Counter[Route]()
+        now = time.time()
         alike = Counter((one.exchange or "", one.routing_key, one.due_at <= now) for one in held)
         for (exchange, key, is_due), tasks in alike.items():
             counts = due if is_due else for_later

@@ -94,7 +94,8 @@ class RedisPipeline:
         """Return the replies to commands, which the caller must not change; raises the first error."""
         if not commands:
             return []
-        request, replies = (database, commands), asyncio.Future[list[Any]]()
+        request = (database, commands)
+        replies = asyncio.Future[list[Any]]()
         self._unsent.setdefault(request, []).append(replies)
         self._sender = self._sender or asyncio.create_task(self._send_all())
         try:
@@ -146,7 +147,8 @@ class RedisPipeline:
                 self._redis.start_listening(self._lose_connection)
 
     async def _exchange(self, redis: RedisConnection) -> None:
-        self._sent, self._unsent = self._unsent, {}
+        self._sent = self._unsent
+        self._unsent = {}
         by_database = sorted(self._sent, key=lambda request: request[0])  # 0 comes before the first SELECT
         batch = {request: self._with_database(*request) for request in by_database}
         await redis.send(*(command for commands in batch.values() for command in commands))
@@ -175,7 +177,8 @@ class RedisPipeline:
     # --- the connection ---------------------------------------------------------------------------------
 
     async def _connect(self) -> RedisConnection:
-        link, self._unused_link = self._unused_link, None
+        link = self._unused_link
+        self._unused_link = None
         if link is None or time.monotonic() >= self._link_made_at + RECONNECT_SECONDS:
             link = await self._files.run("the queue's certificates", self._make_link)
             self._link_made_at = time.monotonic()
@@ -189,8 +192,10 @@ class RedisPipeline:
             if explain(error).code not in MISTAKES:
                 self._unused_link = link
             raise
-        self._redis, self._connected_at = redis, time.monotonic()
-        self._has_selected, self._refused = False, set()
+        self._redis = redis
+        self._connected_at = time.monotonic()
+        self._has_selected = False
+        self._refused = set()
         return redis
 
     def _abort(self, error: Exception) -> None:
@@ -199,7 +204,9 @@ class RedisPipeline:
             self._sender.cancel()
         for callers in (*self._sent.values(), *self._unsent.values()):
             _settle(callers, error)
-        self._sender, self._sent, self._unsent = None, {}, {}
+        self._sender = None
+        self._sent = {}
+        self._unsent = {}
         self._lose_connection()
 
     def _lose_connection(self) -> None:

@@ -77,7 +77,8 @@ class _MasterLink(Link):
     def __init__(self, server: Server, sentinels: Sentinels, ca_file: str) -> None:
         super().__init__(server, ca_file)
         self.address: _Address | None = None
-        self._sentinels, self._ca_file = sentinels, ca_file
+        self._sentinels = sentinels
+        self._ca_file = ca_file
         self._watch: _Watch | None = None
         self._connecting: asyncio.Timeout | None = None
 

@@ -51,9 +51,11 @@ class SummaryReader(ABC, Generic[T]):
         try:
             await asyncio.sleep(0)  # the other targets of this round ask meanwhile
             began = time.monotonic()
-            self._summary, self._valid_until = await self._summarize(run), began
+            self._summary = await self._summarize(run)
+            self._valid_until = began
         except TooLargeError:
-            self._summary, self._valid_until = None, time.monotonic() + UNREAD_SECONDS
+            self._summary = None
+            self._valid_until = time.monotonic() + UNREAD_SECONDS
         finally:
             self._reading.set()
             self._reading = None

@@ -21,7 +21,8 @@ from vacnet.config.queue import NAME_BYTES_MAX, USUAL_NAMES, Queue, Server, Serv
 from vacnet.drivers.base import HangSafeReader
 from vacnet.machines.driver import UnavailableError
 
-SCANS_MAX, KEYS_PER_SCAN = 100, 1000
+SCANS_MAX = 100
+KEYS_PER_SCAN = 1000
 LISTS_MAX = 500
 _CERTIFICATES = "the queue's certificates"
 
@@ -75,7 +76,8 @@ async def _search_redis(
 
 
 async def _scan_lists(redis: RedisConnection) -> list[str]:
-    cursor, keys = b"0", list[bytes]()
+    cursor = b"0"
+    keys = list[bytes]()
     with suppress(ResponseError):  # SCAN may be forbidden, and has no TYPE before Redis 6
         for _ in range(SCANS_MAX):
             ((cursor, more),) = await redis.run(("SCAN", cursor, "COUNT", KEYS_PER_SCAN, "TYPE", "list"))

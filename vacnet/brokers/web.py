@@ -50,7 +50,8 @@ class Endpoint:
             ) from None
 
     async def close(self) -> None:
-        session, self._session = self._session, None
+        session = self._session
+        self._session = None
         if session:
             await session.close()
 
@@ -100,8 +101,10 @@ class WebClient(Client):
         self._last: Count | None = None
 
     async def count(self) -> Count:
-        answer, last = await self._endpoint.get(self._url), self._last
-        waiting, running = self._waiting.find(answer), self._running.find(answer) if self._running else None
+        answer = await self._endpoint.get(self._url)
+        last = self._last
+        waiting = self._waiting.find(answer)
+        running = self._running.find(answer) if self._running else None
         has_moved = last is not None and (waiting < last.waiting or running != last.running)
         self._last = Count(waiting, running, has_moved)
         return self._last

@@ -109,7 +109,8 @@ def accounting(
     if format in RECORD_FORMATS:
         _write_records({owner: machines}, AccountingFormat(format), spool)
         return
-    each, totals = (machines if by == "machine" else []), sums(machines, by)
+    each = machines if by == "machine" else []
+    totals = sums(machines, by)
     if format == "csv":
         print(as_csv(each, AccountedMachine) if by == "machine" else as_csv(totals, Sum), end="")
     elif format == "json" or options.json:
@@ -221,7 +222,10 @@ def _space_machines(
     """Read the machines of the factories in `answer`; return it with the sums of exactly these, and them."""
     _check_room(sum(answer.counted.values()))
     machines: dict[AccountingOwner, list[AccountedMachine]] = {answer.owner: []}
-    counted, missing, table, held = dict(answer.counted), dict(answer.missing), UsageTable(), 0
+    counted = dict(answer.counted)
+    missing = dict(answer.missing)
+    table = UsageTable()
+    held = 0
     for name in sorted(name for name, count in counted.items() if count):
         waiting(f"reading the machines of {name}")
         owned: list[AccountedMachine] = []
@@ -235,7 +239,8 @@ def _space_machines(
             missing[name] = error.problem.code
             del counted[name]
         else:
-            machines[page.owner], held = owned, held + len(owned)
+            machines[page.owner] = owned
+            held = held + len(owned)
             table.add_machines(owned, page.owner)
     usage = tuple(table.rows.values())
     return msgspec.structs.replace(answer, usage=usage, counted=counted, missing=missing), machines

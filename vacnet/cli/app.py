@@ -276,8 +276,10 @@ def _without_unused_imports() -> Iterator[None]:
     the fetcher reads them itself when a URL needs them.
     """
     modules: dict[str, Any] = sys.modules
-    rich, certificates = modules.get("rich"), os.environ.get("SSL_CERT_FILE")
-    modules["rich"], os.environ["SSL_CERT_FILE"] = None, os.devnull
+    rich = modules.get("rich")
+    certificates = os.environ.get("SSL_CERT_FILE")
+    modules["rich"] = None
+    os.environ["SSL_CERT_FILE"] = os.devnull
     try:
         yield
     finally:

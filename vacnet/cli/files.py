@@ -64,7 +64,8 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
     chosen = (folder or [_find(_SHORT_NAMES.get(name, name), known)]) if name else list(known)
     if directory is not None:
         for each in chosen:
-            source, copy = known[each], directory / each
+            source = known[each]
+            copy = directory / each
             print(write_or_keep(copy, _read(source), mode_of_copy(source)), copy)
     elif name:
         print(_read(known[chosen[0]]), end="")

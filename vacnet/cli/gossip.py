@@ -128,7 +128,8 @@ def replay(
         options: How to print.
     """
     run = _replay(file, key, until)
-    header, counts = run.header, run.counts
+    header = run.header
+    counts = run.counts
     state = output.space_state(view_of(run.agent, run.now), header.space, header.factory, run.wall)
     state = msgspec.structs.replace(state, version=header.version)
     if options.json:

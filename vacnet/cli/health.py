@@ -34,7 +34,8 @@ from vacnet.console.health import Assessment, Thresholds, unanswered
 from vacnet.exits import Exit
 from vacnet.problems import Problem
 
-DROPPED, DISK_FREE = "1,", f"{DISK_FREE_PERCENT_WARNING},{DISK_FREE_PERCENT_CRITICAL}"
+DROPPED = "1,"
+DISK_FREE = f"{DISK_FREE_PERCENT_WARNING},{DISK_FREE_PERCENT_CRITICAL}"
 
 
 class HealthFinding(msgspec.Struct, frozen=True, kw_only=True):

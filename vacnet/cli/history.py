@@ -154,12 +154,14 @@ def _plot(
         )
     if period[1] < period[0] + 1:
         raise UsageError("time.empty-period", "--until must be later than --since")
-    client, console = output.client_for(options, ANSWER_SECONDS), table.console_for()
+    client = output.client_for(options, ANSWER_SECONDS)
+    console = table.console_for()
     points = (
         svg.POINTS if file or options.json else min(svg.POINTS, cells.points_for(printed.width_of(console)))
     )
     with WaitingLine("reading the timeline"):
-        space, timeline = client.space(), _timeline(client, period, points)
+        space = client.space()
+        timeline = _timeline(client, period, points)
     palette = colours.palette_of(space.targets, timeline, colours.depth_of(console))
     if targets:
         check_targets(targets, {name for one in timeline.points if one for name in one.by_target}, client)

@@ -234,7 +234,8 @@ def list_(*, file: Path | None = None, options: FactoryOptions = LOCAL) -> int:
         read_key_file(file)  # a file that the user names must exist
     ring = _load(file, options.config)
     if ring.keys or options.json or not ring.problems:  # an empty table would tell the user to make a key
-        keys, encrypts = _with_users(ring, options), is_encrypting(ring.keys)
+        keys = _with_users(ring, options)
+        encrypts = is_encrypting(ring.keys)
         print_table(KeyList(file=str(ring.path), keys=keys, encrypts=encrypts), keys_view, options)
     for problem in ring.problems:
         print_message(f"vacnet: {problem}")

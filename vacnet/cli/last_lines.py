@@ -11,7 +11,8 @@ from vacnet.api.rollouts import TargetRollout
 from vacnet.cli import output
 from vacnet.console.model import clean
 
-LINES, LINE_CHARACTERS = 15, 300
+LINES = 15
+LINE_CHARACTERS = 300
 Reach = Callable[[Route], Client]
 """Returns a client of another host."""
 

@@ -290,7 +290,8 @@ def _warn_if_truncated(answer: Machines, wanted: int, *, is_remote: bool) -> Non
 def space_history(client: Client, begin: float, end: float, by: str, *, json: bool) -> History:
     """Return how machines ended on all live factories, in no more detail than is shown."""
     until = int(min(end, time.time() + 1))
-    hours, factories = json or by in {"hour", "day"}, json or by == "factory"
+    hours = json or by in {"hour", "day"}
+    factories = json or by == "factory"
     return client.space_history(int(begin), until, hours=hours, factories=factories)
 
 

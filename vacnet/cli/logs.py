@@ -307,7 +307,8 @@ def select_events(
     client: Client, wanted: EventFilter, tail: int | None, *, follow: bool
 ) -> Iterator[EventState]:
     """Yield the last `tail` events that match (None: all); with `follow`, then each new one."""
-    serial, known = 0, list[EventState]()
+    serial = 0
+    known = list[EventState]()
     for page in _newest_pages(client):
         serial = serial or page[-1].serial
         known = [*filter(wanted.matches, page), *known]
@@ -341,9 +342,11 @@ def _last_serial(client: Client) -> int:
     """
     if not (oldest := client.events(after=0, limit=1).events):
         return 0
-    low, step = oldest[0].serial - 1, EVENTS_PER_PAGE
+    low = oldest[0].serial - 1
+    step = EVENTS_PER_PAGE
     while client.events(after=low + step, limit=1).events:
-        low, step = low + step, 2 * step
+        low = low + step
+        step = 2 * step
     while step > EVENTS_PER_PAGE:
         step //= 2
         low += step if client.events(after=low + step, limit=1).events else 0

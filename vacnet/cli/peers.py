@@ -100,7 +100,8 @@ def _list_file(no_factory: ClientError, options: FactoryOptions) -> None:
     except CommandError as error:
         raise no_factory from error
     peers, problems = read_peers_file(path)
-    names, warnings = tuple(peer.name_as_written for peer in peers), tuple(map(str, problems))
+    names = tuple(peer.name_as_written for peer in peers)
+    warnings = tuple(map(str, problems))
     output.print_message(f"vacnet: showing only the names in the peers file, because {no_factory}")
     if not options.json:
         output.print_view(listed_view(names, str(path), warnings), options)
@@ -341,7 +342,8 @@ class Prober:
                 _, message = self._session.open(ready.recv(DATAGRAM_BYTES_MAX))
                 if isinstance(message, Welcome) and message.echo in probe.sent:
                     at, full = probe.sent.pop(message.echo)
-                    probe.welcome, probe.full = message, probe.full or full
+                    probe.welcome = message
+                    probe.full = probe.full or full
                     probe.round_trip_seconds = time.monotonic() - at
 
 

@@ -172,7 +172,8 @@ def _check_entries(parsed: ParsedPipe, settings: Settings) -> PipeChecked:
     for problem in parsed.quarantined:
         name, _, option = problem.key.partition(".")
         if name not in problems:
-            name, option = "", problem.key
+            name = ""
+            option = problem.key
         problems[name].append(f"{option}: {problem.message}")
     used = [_used_entry(target, settings, problems[target.name]) for target in parsed.targets]
     left_out = [

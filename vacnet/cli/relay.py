@@ -86,7 +86,9 @@ def find_factory(wanted: Wanted) -> FactoryOptions:
     """
     if not wanted.factory:
         return FactoryOptions()
-    others, silent, refusal = [], [], None
+    others = []
+    silent = []
+    refusal = None
     for options in _candidates(wanted):
         try:
             health = Client(find_socket(options.socket, options.config)).health()

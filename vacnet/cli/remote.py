@@ -53,15 +53,14 @@ def access_for(remote: RemoteOptions, config: Path | None = None) -> Access:
     Raises:
         CommandError: a name cannot be resolved, or the key or the space is in neither options nor settings.
     """
-    space, key_file = remote.name, remote.key
+    space = remote.name
+    key_file = remote.key
     if not space or key_file is None:
         loaded = load_config(config)
         if loaded.settings is None:
             raise _missing_options(remote, loaded)
-        space, key_file = (
-            space or loaded.settings.space.name,
-            key_file or Path(loaded.settings.space.key_file),
-        )
+        space = space or loaded.settings.space.name
+        key_file = key_file or Path(loaded.settings.space.key_file)
     return Access(
         tuple(a for peer in remote.peer for a in _addresses(peer)), load_key(key_file, space), space
     )
@@ -69,7 +68,8 @@ def access_for(remote: RemoteOptions, config: Path | None = None) -> Access:
 
 def _missing_options(remote: RemoteOptions, loaded: LoadedConfig) -> CommandError:
     missing = [*([] if remote.key else ["--key FILE"]), *([] if remote.name else ["--name SPACE"])]
-    options, at = " and ".join(missing), loaded.places.config
+    options = " and ".join(missing)
+    at = loaded.places.config
     if exists(at):
         trouble = next(problem for problem in loaded.problems if problem.fatal)
         return CommandError(trouble.code, f"{trouble}. You can also pass {options}")
@@ -193,7 +193,8 @@ class SpaceReader:
         Raises:
             ClientError: no factory answers, or the answer is not complete in time.
         """
-        observer, began = self._observer, time.monotonic()
+        observer = self._observer
+        began = time.monotonic()
         observer.sync_now(began)
         self._run(began + self._timeout_seconds, lambda: observer.responder is not None)
         if observer.responder is None:
@@ -280,7 +281,8 @@ class RemoteSource:
 
     def __init__(self, reader: SpaceReader, access: Access) -> None:
         """Read the space with `reader`, and machines with `access`."""
-        self._reader, self._access = reader, access
+        self._reader = reader
+        self._access = access
         self._lock = threading.Lock()  # the reader can handle only one question at a time
         self._addresses: dict[str, str] = {}
         self._responder = ""
@@ -299,7 +301,8 @@ class RemoteSource:
         if address := parse_address(self._addresses.get(factory, "")):
             access = Access((address,), access.key, access.space)
         elif factory != self._responder:
-            text, remedy = f"the address of {factory} is unknown", "run `vacnet machines` on its host"
+            text = f"the address of {factory} is unknown"
+            remedy = "run `vacnet machines` on its host"
             raise ClientError("remote.no-address", text, remedy, exit_code=Exit.NO_INPUT)
         return read_machines(access, ended)
 

@@ -52,8 +52,12 @@ def wait_for_rollout(
     Raises:
         CommandError: the replacing has stopped, leaves out some machines, or is not over in time.
     """
-    began, status, printed, failing = time.monotonic(), "", "", ""
-    print_at, answered_at = began + FIRST_LINE_SECONDS, began
+    began = time.monotonic()
+    status = ""
+    printed = ""
+    failing = ""
+    print_at = began + FIRST_LINE_SECONDS
+    answered_at = began
     with WaitingLine("waiting") as show:
         for answer in poll(lambda: client.rollout(target, time.monotonic() - began), timeout):
             check()
@@ -75,7 +79,8 @@ def wait_for_rollout(
             show(status)
             if status != printed and time.monotonic() >= print_at:
                 output.print_message(status)
-                printed, print_at = status, time.monotonic() + LINE_SECONDS
+                printed = status
+                print_at = time.monotonic() + LINE_SECONDS
     text = f"workers are still being replaced after {timeout:g} s: {status}"
     remedy = f"the rollout continues, and `vacnet why {target or 'TARGET'}` shows what it is waiting for"
     if failing:

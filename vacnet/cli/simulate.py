@@ -118,9 +118,11 @@ def simulate(
 
 def _plot(site: Site, log: RunLog, file: SvgFile | None, options: FactoryOptions) -> None:
     """Print the plot of a run, unless JSON is wanted, and save it if there is a file."""
-    timeline, console = timeline_of_run(site, log, POINTS), table.console_for()
+    timeline = timeline_of_run(site, log, POINTS)
+    console = table.console_for()
     shares = {target.name: target.target_share for target in site.targets_at(site.seconds)}
-    palette, title = palette_for(shares, depth=depth_of(console)), f"simulation of {site.name}"
+    palette = palette_for(shares, depth=depth_of(console))
+    title = f"simulation of {site.name}"
     if not options.json:
         console.print()
         print_plot(timeline, palette, title, console, ascii_signs=options.ascii, elapsed=True)

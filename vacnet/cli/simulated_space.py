@@ -66,8 +66,11 @@ class SimulatedSource:
         if watched is None:
             text = f"{site.name}: every factory has down_hours, but the dashboard needs one that stays up"
             raise CommandError("simulation.no-factories", text, "add a kind of factory without down_hours")
-        self._site, self._pace, self._speed = site, pace, pace
-        self._began_wall, self._lock = time.time(), threading.Lock()
+        self._site = site
+        self._pace = pace
+        self._speed = pace
+        self._began_wall = time.time()
+        self._lock = threading.Lock()
         self._events: deque[EventState] = deque(maxlen=EVENTS_MAX)
         self._serials = count(1)
         self._snapshots: deque[answers.SpaceState] = deque(maxlen=SNAPSHOTS_MAX)
@@ -78,7 +81,9 @@ class SimulatedSource:
         self._thread = threading.Thread(target=self._simulate, name="simulation", daemon=True)
         space = AgentSpace(site, seed, self._watch)
         self._node = space.nodes[watched]
-        self._nodes, self._clock, self._here = space.nodes, space.clock, self._node.name
+        self._nodes = space.nodes
+        self._clock = space.clock
+        self._here = self._node.name
         while self._node.agent is None:
             space.clock.run_next(site.seconds)
         self._agent: Agent = self._node.agent
@@ -164,7 +169,8 @@ class SimulatedSource:
         """Return the last snapshot before `at`, or the one that is `step` snapshots later or earlier."""
         with self._lock:
             kept = list(self._snapshots)
-        here, now = self._here, self.clock()
+        here = self._here
+        now = self.clock()
         first = kept[0].time if kept else None
         place = bisect.bisect_right([snapshot.time for snapshot in kept], at) - 1
         if not kept or (place < 0 and step <= 0):
@@ -174,7 +180,8 @@ class SimulatedSource:
 
     def timeline(self, since: float, until: float, points: int) -> Timeline:
         with self._lock:
-            samples, marks = list(self._samples), list(self._marks)
+            samples = list(self._samples)
+            marks = list(self._marks)
         return timeline_of(samples, since, until, points, marks)
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
@@ -202,7 +209,8 @@ class SimulatedSource:
                 self._keep_snapshot()
             if now >= measured_at + MEASURE_SECONDS:
                 self._speed = (self._clock.now - measured) / (now - measured_at)
-                measured_at, measured = now, self._clock.now
+                measured_at = now
+                measured = self._clock.now
 
     def _agent_of(self, factory: str) -> Agent | None:
         return next((node.agent for node in self._nodes if node.name == factory), None)
@@ -215,7 +223,9 @@ class SimulatedSource:
         if isinstance(what, Decided) and (agent := self._node.agent) is not None:
             self._decision = at, explain_decision(agent.scheduler, what.decision)
         elif event := _event_for(what, factory):
-            name, fields, serial = event.name, dict(event.fields), next(self._serials)
+            name = event.name
+            fields = dict(event.fields)
+            serial = next(self._serials)
             self._events.append(
                 EventState(serial=serial, time=at, name=name, fields=fields, warning=event.warning)
             )
@@ -231,12 +241,14 @@ class SimulatedSource:
             self._marks.extend(marks_between(before, state, state.time))
 
     def _space(self) -> answers.SpaceState:
-        view, warnings = view_of(self._agent, self._clock.now), tuple(map(str, self.warnings()))
+        view = view_of(self._agent, self._clock.now)
+        warnings = tuple(map(str, self.warnings()))
         state = space_state(view, self._site.name, self._here, self.clock(), warnings)
         return replace(state, troubles=(), notices=warnings)
 
     def _machine(self, factory: str, machine: RestoredMachine) -> MachineState:
-        began, outcome = self._began_wall, machine.outcome
+        began = self._began_wall
+        outcome = machine.outcome
         started = None if machine.started_at is None else began + machine.started_at
         ended = None if machine.ended_at is None else began + machine.ended_at
         return MachineState(
@@ -274,7 +286,8 @@ def _event_for(what: object, factory: str) -> Notify | None:
             {"target": what.target.name, "machine": _machine_name(factory, what.uuid), "id": what.uuid},
         )
     if isinstance(what, MachineEnded):
-        kind, code = what.outcome.kind.value, what.outcome.message.code
+        kind = what.outcome.kind.value
+        code = what.outcome.message.code
         return Notify(
             "machine.ended",
             {

@@ -39,7 +39,8 @@ if TYPE_CHECKING:
     from vacnet.console.dashboard.data import Source
     from vacnet.console.dashboard.screen import Reach
 
-PACE, PACE_MAX = 10.0, 3600.0
+PACE = 10.0
+PACE_MAX = 3600.0
 WEB_PORT = 8884
 DASHBOARD_ANSWER_SECONDS = 2.0
 """After this long the dashboard says that the factory does not answer, and keeps trying."""
@@ -129,7 +130,8 @@ def wait_for(ask: Callable[[], SpaceState], goal: Goal, timeout_seconds: float |
         CommandError: the goal was not reached in time, or cannot be reached.
         ClientError: the factory did not answer the first question. Later questions are repeated.
     """
-    state, printed = None, ""
+    state = None
+    printed = ""
     with WaitingLine("waiting"):
         for answer in poll(ask, timeout_seconds):
             if isinstance(answer, ClientError):
@@ -137,7 +139,8 @@ def wait_for(ask: Callable[[], SpaceState], goal: Goal, timeout_seconds: float |
                     raise answer
                 status = str(answer)
             else:
-                state, current = answer, progress(answer, goal)
+                state = answer
+                current = progress(answer, goal)
                 if current.problem:
                     raise CommandError(current.problem)
                 if current.done:
@@ -255,7 +258,8 @@ def open_dashboard(
     with ending_with_terminal(dashboard.leave_soon):
         dashboard.run()
         if sys.stdout.isatty():
-            last, now = dashboard.live, (clock or time.time)()
+            last = dashboard.live
+            now = (clock or time.time)()
             view = space_view(last.space, now, output.inks_for(last.space, options), trouble=last.trouble)
             table.print_view(view, table.console_for(), ascii_signs=ascii_signs)
 

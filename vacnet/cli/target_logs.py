@@ -94,7 +94,8 @@ class TargetLogs(msgspec.Struct, frozen=True, kw_only=True):
                 raise ClientError(TOO_OLD, exit_code=Exit.PROTOCOL) from error
 
     def _print_all(self, items: Iterable[Output | Ended], domain: str) -> tuple[bool, Sequence[ClientError]]:
-        printed, errors = False, []
+        printed = False
+        errors = []
         for item in items:
             if isinstance(item, Output):
                 printed |= self._print(item, domain)

@@ -25,7 +25,8 @@ NO_TARGET = (
     "this factory has no targets; add a [targets.NAME] or [pipes.PREFIX] section to its settings, then run "
     "`vacnet config check`"
 )
-OUTPUT_LINES, LINE_MAX = 5, 300
+OUTPUT_LINES = 5
+LINE_MAX = 300
 PROSE_COLUMNS = 100
 """Width of the text if there is no terminal."""
 

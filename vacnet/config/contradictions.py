@@ -64,7 +64,8 @@ def find_contradictions(target: Target, *, may_run_processes: bool, from_pipe: b
 
 def _check_ranges(target: Target) -> Iterator[_Found]:
     for least, most in MIN_AND_MAX:
-        low, high = getattr(target, least), getattr(target, most)
+        low = getattr(target, least)
+        high = getattr(target, most)
         if high < low and least == "min_wallclock_seconds":  # the maximum is the one that people mean
             text = f"{least} ({low}) is greater than {most} ({high})"
             yield (least, most), Problem("target.min-above-max", text, f"lower {least} or raise {most}")

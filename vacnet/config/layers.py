@@ -109,7 +109,8 @@ def stack(layers: Iterable[Layer]) -> tuple[Values, dict[str, Place]]:
 
 def _drop_replaced(values: Values, above: Mapping[str, object], named: str, other: str) -> None:
     """Remove entries from the table `other` if a higher layer has the same names in the table `named`."""
-    names, below = above.get(named), values.get(other)
+    names = above.get(named)
+    below = values.get(other)
     if isinstance(names, Mapping) and isinstance(below, Mapping):
         values[other] = MappingProxyType({name: below[name] for name in below if name not in names})
 

@@ -285,7 +285,8 @@ class _PipeReader:
     def own_layer(self, section: ParsedTable) -> Layer:
         """Return the layer of the entry itself. As in Vac, it cannot get more disk than the host provides."""
         values = dict(section.values)
-        asked, given = values.get(_DISK), self.settings.factory.disk_gb_per_processor
+        asked = values.get(_DISK)
+        given = self.settings.factory.disk_gb_per_processor
         if isinstance(asked, int) and given and not 0 < asked <= given:
             del values[_DISK]
         written = (name for name in section.written if name.partition(".")[0] in values)
@@ -293,18 +294,22 @@ class _PipeReader:
 
     def not_allowed(self, target: Target) -> FileProblem | None:
         """Explain why the site does not allow a target's model or image; None if it does."""
-        section, model, image = f"[pipes.{self.source.prefix}]", target.machine_model, target.root_image
+        section = f"[pipes.{self.source.prefix}]"
+        model = target.machine_model
+        image = target.root_image
         if model not in self.source.allow_machine_models:
             models = show_value(sorted({*self.source.allow_machine_models, model}))
             remedy = f"to allow it, set allow_machine_models = {models} in {section}"
-            text, key = f"{show_value(model)} is not allowed", f"{target.name}.machine_model"
+            text = f"{show_value(model)} is not allowed"
+            key = f"{target.name}.machine_model"
             return FileProblem("pipe.model-not-allowed", text, remedy, place=self.place, key=key)
         patterns = self.source.allow_images
         spellings = (image, image.removeprefix("docker://"))
         is_allowed = any(fnmatchcase(spelling, pattern) for spelling in spellings for pattern in patterns)
         if model is not Model.PROCESS and patterns and not is_allowed:
             remedy = f"add it to allow_images in {section} to allow it"
-            text, key = f"{show_value(image)} is not allowed", f"{target.name}.root_image"
+            text = f"{show_value(image)} is not allowed"
+            key = f"{target.name}.root_image"
             return FileProblem("pipe.image-not-allowed", text, remedy, place=self.place, key=key)
         return None
 

@@ -71,7 +71,8 @@ def parse(url: str) -> Address:
         )
     # A password that is filled in from a variable is not encoded, so it may contain @ and /.
     login, _, place = found[1].rpartition("@")
-    (user, _, password), (hosts, _, database) = login.partition(":"), place.partition("/")
+    user, _, password = login.partition(":")
+    hosts, _, database = place.partition("/")
     pairs = [[unquote(part) for part in pair.partition("=")[::2]] for pair in (found[2] or "").split("&")]
     options = {name: value for name, value in pairs if value}
     if unread := {"hostaddr", "service", "passfile", "sslcrl", "sslcrldir"} & options.keys():

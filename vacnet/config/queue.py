@@ -173,7 +173,8 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
 
     def management_of(self, broker: "Server") -> "Server":
         """Return the management API for one of `servers`; raises `RefusedError`."""
-        apis, brokers = _parse_servers("management_url", self.management_url, (Service.HTTP,)), self.servers()
+        apis = _parse_servers("management_url", self.management_url, (Service.HTTP,))
+        brokers = self.servers()
         if len(apis) not in {1, len(brokers)}:
             raise RefusedError("management_url must have one address, or one for each address in url")
         return apis[brokers.index(broker)] if len(apis) > 1 else apis[0]

@@ -129,7 +129,8 @@ def unknown_name(
         effect: What happens to the value. If empty, the message asks for the name to be corrected.
         fatal: As in `FileProblem`.
     """
-    name, names = key.rpartition(".")[2], sorted(known)
+    name = key.rpartition(".")[2]
+    names = sorted(known)
     near = difflib.get_close_matches(name, names, n=1, cutoff=0.6)
     if NAMES_IN_COMPOSE.get(name) in names:
         near = [NAMES_IN_COMPOSE[name]]
@@ -276,7 +277,8 @@ class Reader(msgspec.Struct):
 
     def _problem(self, path: Path, fault: KeyFault, known: Sequence[str]) -> FileProblem:
         """Add the place and a remedy to a fault in the table at a path."""
-        place, key = self.place((*path, fault.key)), dotted((*path, fault.key))
+        place = self.place((*path, fault.key))
+        key = dotted((*path, fault.key))
         if fault.code == INVALID_NAME:
             return FileProblem(fault.code, fault.text, CORRECT_NAME, place=place, key=key)
         if fault.code != UNKNOWN_KEY:

@@ -150,7 +150,8 @@ SCOPES: Mapping[str, Scope] = {
 
 def why_no_effect(target: Target, option: str, *, in_cloud: bool) -> Problem | None:
     """Return why an option would have no effect on a target's machines, or None if it would have one."""
-    scope, engine = SCOPES[option], _ENGINES.get(target.machine_model, Engine.VM)
+    scope = SCOPES[option]
+    engine = _ENGINES.get(target.machine_model, Engine.VM)
     if engine not in scope.engines:
         remedy = f"remove it; {scope.instead[engine]}" if engine in scope.instead else "remove it"
         return Problem(NO_EFFECT, f"this option has no effect on {engine}", remedy)

@@ -29,7 +29,9 @@ from vacnet.config.values import (
 
 EMPTY: Mapping[str, str] = MappingProxyType({})
 
-MIB, GIB, TIB = 1 << 20, 1 << 30, 1 << 40
+MIB = 1 << 20
+GIB = 1 << 30
+TIB = 1 << 40
 TIME_MAX = 1 << 40
 """Latest time in Unix seconds; rejects times in milliseconds."""
 BENCHMARKS = ("HEPscore23", "HS06")

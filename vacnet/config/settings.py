@@ -222,7 +222,10 @@ def _sections(reader: Reader, host: HostDefaults) -> dict[str, Any]:
         "control": {"socket": f"{host.runtime_directory}/control.sock"},
     }
     built = {name: _section(reader, name, defaults.get(name, {})) for name in FILE_SECTIONS if name}
-    space, factory, vac, downtime = built["space"], built["factory"], built["vacquery"], built["downtime"]
+    space = built["space"]
+    factory = built["factory"]
+    vac = built["vacquery"]
+    downtime = built["downtime"]
     built["vacquery"] = replace(vac, space=vac.space or space.name, factory=vac.factory or factory.name)
     built["downtime"] = replace(downtime, site=downtime.site or factory.site)
     return {FILE_SECTIONS[name].field: section for name, section in built.items()}

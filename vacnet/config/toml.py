@@ -129,7 +129,9 @@ _CORRECT = "correct the line; the format is described at https://toml.io"
 _NO_QUOTE = Problem("toml.unclosed-string", "a string has no closing quote", "add it")
 _UNCLOSED = {'Expected "\'"': "'", "Expected \"'''\"": "'''", "Unterminated string": '"'}
 """Errors that the parser reports at the end of the text, with the quote that opens the unclosed string."""
-_OVERWRITTEN, _INVALID_VALUE, _UNCLOSED_ARRAY = "Cannot overwrite a value", "Invalid value", "Unclosed array"
+_OVERWRITTEN = "Cannot overwrite a value"
+_INVALID_VALUE = "Invalid value"
+_UNCLOSED_ARRAY = "Unclosed array"
 _EXPLAINED = {
     _OVERWRITTEN: Problem(
         "toml.duplicate-key", "this key is already set above", "remove one of the two lines"

@@ -38,7 +38,8 @@ def expand(text: str, variables: Mapping[str, str], depth: int = 0) -> str:
     Raises:
         VariableError: a variable is not set, a reference is not valid, or the result is too long.
     """
-    done, at = "", 0
+    done = ""
+    at = 0
     while (found := _REFERENCE.search(text, at)) and len(done) <= VALUE_MAX:
         done += text[at : found.start()]
         at = found.end()
@@ -134,7 +135,9 @@ def parse_variables(data: bytes, known: Mapping[str, str]) -> dict[str, str]:
 
 def read_assignments(data: bytes) -> Iterator[Assignment]:
     """Yield the variables of a `.env` file as they are written; raises like `parse_variables`."""
-    text, at, line = _decode(data), 0, 1
+    text = _decode(data)
+    at = 0
+    line = 1
     while at < len(text):
         try:
             assignment, end = _read_line(text, at, line)

@@ -30,7 +30,8 @@ def target_bar(has: int, due: int, most: int, ink: Ink) -> Stack:
 
 def host_bar(host: FactoryState, inks: Inks) -> Stack:
     """Return a bar for all processors of a host."""
-    counts, used = count_processors([host]), host.processors_by_target
+    counts = count_processors([host])
+    used = host.processors_by_target
     parts = [(inks.get(name, IN_USE), count) for name, count in sorted((used or {}).items())]
     if used is None or counts.silent:
         parts = [(IN_USE, counts.in_use)]

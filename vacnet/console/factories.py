@@ -62,8 +62,10 @@ class HostLook(msgspec.Struct, frozen=True):
 
 def factory_row(factory: FactoryState, late_seconds: float, look: HostLook) -> Row:
     """Return a factory's row for any view; `late_seconds` is the answer's age."""
-    status, known = status_of(factory), factory.is_live
-    total, used = factory.processors_total, factory.processors_total - factory.processors_free
+    status = status_of(factory)
+    known = factory.is_live
+    total = factory.processors_total
+    used = factory.processors_total - factory.processors_free
     heard = factory.heard_seconds
     high = known and _is_load_high(factory)
     load = f"{factory.load:.1f}{HIGH if high else ''}" if known else model.UNKNOWN
@@ -76,7 +78,8 @@ def factory_row(factory: FactoryState, late_seconds: float, look: HostLook) -> R
     else:
         processors = f"{used if known else '?'}/{total}"
         running = f"{factory.machines_running + factory.machines_starting}{'' if known else '?'}"
-    name, urgency = model.clean(short_name(factory.name, look.domain)), look.urgencies.get(factory.name)
+    name = model.clean(short_name(factory.name, look.domain))
+    urgency = look.urgencies.get(factory.name)
     trouble = model.clean(look.troubles.get(factory.name, ""))
     cells = {
         "name": Cell((Span(" ") if urgency is None else SIGNS[urgency], Span(f" {name}", Tone.STRONG))),

@@ -203,7 +203,8 @@ def line(assessment: Assessment, encoding: str = "utf-8") -> str:
     """Return the line for the monitoring system; characters that the encoding lacks are escaped."""
     prefix = f"VACNET {assessment.status.name}: "
     suffix = f" | {assessment.performance}" if assessment.performance else ""
-    room, findings = LINE_BYTES_MAX - len(prefix + suffix), assessment.findings
+    room = LINE_BYTES_MAX - len(prefix + suffix)
+    findings = assessment.findings
     texts = [*_describe(findings), assessment.summary]
     if sum(map(len, texts)) > room and any(one.factories for one in findings):
         # Better all troubles of a space than what to do about the first three.
@@ -231,7 +232,8 @@ def _fit(parts: Sequence[str], room: int, encoding: str) -> str:
     whole = "; ".join(parts)
     if len(whole.encode(encoding)) <= room:
         return whole
-    kept, each = "", max(FINDING_BYTES_MAX, (room - len(MORE)) // len(parts) - len("; "))
+    kept = ""
+    each = max(FINDING_BYTES_MAX, (room - len(MORE)) // len(parts) - len("; "))
     for part in parts:
         data = part.encode(encoding)
         short = part if len(data) <= each else data[: each - 3].decode(encoding, "ignore") + "..."

@@ -73,7 +73,8 @@ _LIFE = Column(key="life", title="mean life", right=True, drop=1)
 _LAST = Column(key="last", title="last", drop=9, below=True, width=24, lines_max=2)
 _BY_ORIGIN = (_ENDED, _RATE, *_COUNTS, _LIFE, _LAST)
 _BY_ENDING = (_ENDED, _PART, _BAR, _RATE, _LIFE, _LAST)
-_HOUR_FORMAT, _DAY_FORMAT = "%m-%d %H:%M", "%Y-%m-%d"
+_HOUR_FORMAT = "%m-%d %H:%M"
+_DAY_FORMAT = "%Y-%m-%d"
 
 
 def _outcome(tally: TallyState) -> str:
@@ -181,13 +182,16 @@ def _rows(state: History, dimension: Dimension, now: float, end: float) -> Itera
 
 def _slots(since: float, until: float, format_: str) -> Iterator[Slot]:
     """Yield all hours or days between two times; a day can have 23 or 25 hours."""
-    name, begin, hour = "", since, since
+    name = ""
+    begin = since
+    hour = since
     while hour < until or not name:
         current = time.strftime(format_, time.localtime(hour // HOUR * HOUR))
         if name and current != name:
             yield Slot(name, begin, hour)
             begin = hour
-        name, hour = current, hour // HOUR * HOUR + HOUR
+        name = current
+        hour = hour // HOUR * HOUR + HOUR
     yield Slot(name, begin, until)
 
 

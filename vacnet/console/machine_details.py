@@ -54,7 +54,8 @@ def _facts(machine: MachineState, now: float) -> Iterator[tuple[str, str]]:
 
 
 def _memory(machine: MachineState) -> str:
-    used, limit = machine.memory_used_bytes, quantities.size(machine.memory_bytes)
+    used = machine.memory_used_bytes
+    limit = quantities.size(machine.memory_bytes)
     if used is None:
         return f"at most {limit}"
     return f"{quantities.size(used)} of {limit} ({model.percent(used / max(1, machine.memory_bytes))})"

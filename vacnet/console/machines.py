@@ -74,7 +74,8 @@ WORKER_DROPS = {
 }
 """The columns of a list of workers whose jobs or health are known, the most important first."""
 WHY_MISSING = {"remote.silent": "silent", "remote.too-much": "too many machines; use --factory"}
-LEAVING, OUTDATED = "leaving", "outdated"
+LEAVING = "leaving"
+OUTDATED = "outdated"
 STATES: Mapping[str, Tone] = {
     State.CREATED: Tone.PLAIN,
     State.STARTING: Tone.STRONG,
@@ -227,7 +228,8 @@ def _activity(machine: MachineState) -> str:
 
 
 def _worker(machine: MachineState) -> Cell:
-    state, jobs = _activity(machine), f" {machine.jobs_running}" if machine.jobs_running else ""
+    state = _activity(machine)
+    jobs = f" {machine.jobs_running}" if machine.jobs_running else ""
     return cell(model.clean(state) + jobs, WORKER_STATES.get(state, (Tone.PLAIN, ""))[0])
 
 
@@ -253,7 +255,8 @@ def _health(machine: MachineState) -> Cell:
 
 def _memory(machine: MachineState) -> Cell:
     """Return the memory in use and its limit, or only the limit."""
-    used, limit = machine.memory_used_bytes, machine.memory_bytes
+    used = machine.memory_used_bytes
+    limit = machine.memory_bytes
     if used is None:
         is_awaited = machine.stays and machine.ended is None  # the limit alone would look like its use
         return cell(

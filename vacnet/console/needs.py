@@ -67,7 +67,8 @@ class Need(msgspec.Struct, frozen=True):
     text: str
 
     def as_cell(self) -> model.Cell:
-        who, text = model.Span(f" {model.clean(self.who)}", model.Tone.STRONG), model.clean(self.text)
+        who = model.Span(f" {model.clean(self.who)}", model.Tone.STRONG)
+        text = model.clean(self.text)
         return model.Cell((SIGNS[self.urgency], who, model.Span(f"  {text}")))
 
 
@@ -217,14 +218,16 @@ def _in_common(hosts: Sequence[FactoryState]) -> str:
 
 
 def _sentence(host: FactoryState, *, count_machines: bool = True) -> str:
-    status, machines = status_of(host), quantities.plural(host.machines_running, "machine")
+    status = status_of(host)
+    machines = quantities.plural(host.machines_running, "machine")
     if host.is_silent:
         running = f" with {machines}" if host.machines_running else ""
         since = quantities.duration(host.heard_seconds or 0)
         return f"silent for {since}{running}; check the host and its network"
     if host.is_overdue:
         return f"stopped {quantities.duration(host.heard_seconds or 0)} ago: {host.detail}"
-    verb, note = VERBS.get(status.flag, status.name), host.detail or host.note or status.meaning
+    verb = VERBS.get(status.flag, status.name)
+    note = host.detail or host.note or status.meaning
     is_drain = status.flag is FactoryFlag.DRAINING
     names_drain = is_drain and host.processors_by_target is not None  # not older releases
     is_said = bool(host.note) and (names_drain or (host.itself and status.flag is not FactoryFlag.VETO))

@@ -49,8 +49,10 @@ def space_view(
     state: SpaceState, now: float, inks: Inks = NO_INKS, *, trouble: Problem | None = None
 ) -> View:
     """Return the first screen for printing; `now` is in Unix seconds, and `trouble` says why it is old."""
-    late, targets = model.late_by(state.time, now), by_share(of_whole_space(state))
-    scale, domain = bar_scale(targets), common_domain(factory.name for factory in state.factories)
+    late = model.late_by(state.time, now)
+    targets = by_share(of_whole_space(state))
+    scale = bar_scale(targets)
+    domain = common_domain(factory.name for factory in state.factories)
     look = HostLook.of(state, domain, inks)
     hosts = sorted(state.factories, key=lambda one: (one.name not in look.urgencies, trouble_first(one)))
     return View(

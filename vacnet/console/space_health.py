@@ -30,7 +30,8 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
         problem = why_unreported(state).about(_hosts(state.unreported, domain))
         found.append(Finding(status, SpaceCondition.UNREPORTED, problem, state.unreported))
     findings = tuple(sorted(found, key=lambda one: WORST_FIRST.index(one.status)))
-    live, counts = sum(one.is_live for one in state.factories), processors_of(state)
+    live = sum(one.is_live for one in state.factories)
+    counts = processors_of(state)
     waiting = sum(one.waiting or 0 for one in state.targets)
     troubled = {name for one in findings if one.status for name in one.factories}
     reserve = f"{counts.reserve} more in reserve, " if counts.reserve else ""

@@ -76,7 +76,8 @@ class SimulationProgress:
 
     def __init__(self, runs: int = 1) -> None:
         """Start the clock for a number of `runs`, one after another."""
-        self._runs, self._finished = runs, 0
+        self._runs = runs
+        self._finished = 0
         self._terminal = sys.stderr.isatty()
         self._interval_seconds = 0.2 if self._terminal else 30.0
         self._began = time.monotonic()
@@ -89,11 +90,13 @@ class SimulationProgress:
 
     def __call__(self, part: float) -> None:
         """Record how much of the current run is done (0 to 1), and report it if a report is due."""
-        now, whole = time.monotonic(), (self._finished + part) / self._runs
+        now = time.monotonic()
+        whole = (self._finished + part) / self._runs
         self._finished += part >= 1
         if now < self._due or whole >= 1:
             return
-        self._due, self._shown = now + self._interval_seconds, True
+        self._due = now + self._interval_seconds
+        self._shown = True
         left = (now - self._began) * (1 - whole) / whole
         line = f"simulated {whole:.0%}, about {duration(left)} left"
         _write_status(f"{CLEAR}{line}" if self._terminal else f"vacnet: {line}\n")

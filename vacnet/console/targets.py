@@ -36,7 +36,9 @@ OUTCOMES: Mapping[str, OutcomeSign] = {
     Kind.NEUTRAL: OutcomeSign(model.NEUTRAL, Tone.FAINT, "neutral"),
 }
 OUTCOMES_SHOWN = 24
-NO_WORK, FAILS, UNTAKEN = "no work", "fails", "finds none of its jobs"
+NO_WORK = "no work"
+FAILS = "fails"
+UNTAKEN = "finds none of its jobs"
 SIGNS = f"{model.OK} ok {model.NOWORK} no work {model.ERROR} error"
 STATES: Mapping[str, str] = {
     WindowState.OPEN: "running",
@@ -48,7 +50,8 @@ STATES: Mapping[str, str] = {
 }
 """The word for each state, if nothing hinders the target."""
 NAME = Column(key="name", title="  target")
-HAS, DUE = Column(key="processors", title="has", right=True), Column(key="due", title="due", right=True)
+HAS = Column(key="processors", title="has", right=True)
+DUE = Column(key="due", title="due", right=True)
 WAITING = Column(key="waiting", title="jobs waiting", short="waiting", drop=1)
 SHARE = Column(key="share", title="share", right=True)
 NOW = Column(key="now", title="now")
@@ -109,7 +112,8 @@ def bar_scale(targets: Iterable[TargetState]) -> int:
 
 def target_row(target: TargetState, scale: int, late_seconds: float, inks: Inks) -> Row:
     """Return a row with the cells for all views of targets; `late_seconds` is how old the answer is."""
-    last, ink = cell("none yet", Tone.FAINT), inks.get(target.name)
+    last = cell("none yet", Tone.FAINT)
+    ink = inks.get(target.name)
     if target.last_ago_seconds is not None:
         ago = model.age(target.last_ago_seconds)
         last = cell(f"{_last_outcome(target)} {ago} ago on {model.clean(target.last_factory)}")
@@ -241,7 +245,8 @@ def _state_in_words(target: TargetState) -> str:
 
 def _lack(target: TargetState) -> Cell | None:
     """Return why a target has no machine although it needs one, or that its minimum is not met."""
-    minimum, shortage = target.minimum, target.shortage
+    minimum = target.minimum
+    shortage = target.shortage
     if target.held_here or target.state in {Unscheduled.HELD, Unscheduled.NO_SHARE}:
         return None
     if minimum and minimum.missing:

@@ -247,7 +247,8 @@ def _next_window(why: Why) -> list[str]:
 
 def _uncontradicted_limit(why: Why) -> str:
     everyone = sum(one.machines_running + one.machines_starting for one in why.has)
-    unproven, excusing = why.window.unproven, why.window.machines_excusing
+    unproven = why.window.unproven
+    excusing = why.window.machines_excusing
     machines = everyone if excusing is None else excusing
     which = plural(machines, "machine") + (" without proof" if machines < everyone else "")
     terms = f"{unproven} unproven / {PROOFS_PER_NOWORK}, {which} / {MACHINES_PER_NOWORK}"
@@ -367,7 +368,8 @@ def _choice_lines(choice: Choice) -> list[str]:
         ]
     start = end = 0.0
     for lot in choice.lots:
-        start, end = end, end + lot.weight
+        start = end
+        end = end + lot.weight
         if lot.target == choice.chosen:
             break
     else:

@@ -90,15 +90,18 @@ def answer(
     proof = dict(proof_steps(why, width, plain=bool(target and target.stays)))
     facts: list[tuple[str, Sequence[str]]] = [("Here", proof["Here"])]
     if space and target and (trouble := _trouble(target, why)):
-        head, remedies = f"{why.target}: {trouble}", _failure_remedies(target, why, last)
+        head = f"{why.target}: {trouble}"
+        remedies = _failure_remedies(target, why, last)
         facts[:0] = [("Last", [_last_end(target, last, space.time)]), ("Output", output)]
     elif space and has_share and rules[0] in HOST_IN_USE:
-        head, remedies = f"{why.target} has its share: {standing}", []
+        head = f"{why.target} has its share: {standing}"
+        remedies = []
         next_start = _next_start(why, rules[0], space.time, first_end)
         room = holder_lines(why) if why.shortage and not _counts_processors(why) else []
         facts = [("Next", [next_start]), ("Output", output), ("Room", room)]
     else:
-        head, remedies = f"{why.target} on {why.factory}: {_verdict(why, rules[0])}", _remedies(why, rules)
+        head = f"{why.target} on {why.factory}: {_verdict(why, rules[0])}"
+        remedies = _remedies(why, rules)
         is_about_room = not why.vetoes and not (rule_before and why.minimum)
         room = [*holder_lines(why), *taking_back_lines(why)] if is_about_room else []
         facts += [("Output", output), ("Room", room), ("Has", [standing])]
@@ -179,7 +182,8 @@ def _failure_remedies(target: TargetState, why: Why, last: MachineState | None) 
 
 def _standing(target: TargetState, space: SpaceState, why: Why) -> tuple[bool, str]:
     """Return whether a target has its share of the space, and what it has and is due on live hosts."""
-    counts, due = processors_of(space), target.due or 0
+    counts = processors_of(space)
+    due = target.due or 0
     if not (total := counts.in_use + counts.idle):
         return False, ""
     has = f"{target.processors} of {plural(total, 'processor')}"

@@ -124,7 +124,8 @@ class Strays(msgspec.Struct):
     def note_nowork(self, window_number: int, now: float) -> None:
         """Note that the open target has a nowork."""
         if window_number != self._window_number or math.isinf(self._nowork_at):
-            self._window_number, self._nowork_at = window_number, now
+            self._window_number = window_number
+            self._nowork_at = now
 
     def note_proof(self, window_number: int, started_at: float, now: float) -> bool:
         """Note the start of the newest proven machine; return whether it shows the first stray."""
@@ -133,7 +134,8 @@ class Strays(msgspec.Struct):
         self._nowork_at = math.inf
         if window_number > self._window_number + STRAY_WINDOWS:
             return False
-        is_first, self._until = not self.are_known(now), now + STRAY_SECONDS
+        is_first = not self.are_known(now)
+        self._until = now + STRAY_SECONDS
         return is_first
 
     def are_known(self, now: float) -> bool:

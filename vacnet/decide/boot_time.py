@@ -112,9 +112,11 @@ class BootTime:
         if at > self._used_at + QUIET_SECONDS:
             self._limit_scores(QUIET_BEHIND_MAX)
         self._used_at = at
-        fade, flow = math.exp(-(change < 0) / MEMORY_FALLS), self._flow
+        fade = math.exp(-(change < 0) / MEMORY_FALLS)
+        flow = self._flow
         for guess in self._guesses:
-            rate, taken = min(guess.rate, 2 * flow), self._booted(guess.seconds, since, at)
+            rate = min(guess.rate, 2 * flow)
+            taken = self._booted(guess.seconds, since, at)
             if not after:  # machines that found the queue empty took nothing
                 taken = min(taken, before + rate)
             flowing = (1 - PAUSE_CHANCE) * _skellam(change, rate + STRAY_JOBS, taken + STRAY_JOBS)
@@ -140,7 +142,8 @@ class BootTime:
 
     def _booted(self, guess: float, since: float, until: float) -> float:
         """Return for how many jobs machines reached the queue between two times, if a guess is right."""
-        earliest, latest = EARLIEST * guess, LATEST * guess
+        earliest = EARLIEST * guess
+        latest = LATEST * guess
         first, last = (bisect_left(self._starts, (at,)) for at in (since - latest, until - earliest))
         overlaps = (
             jobs * (min(until, at + latest) - max(since, at + earliest))
@@ -151,7 +154,8 @@ class BootTime:
 
 def _skellam(change: int, coming: float, going: float) -> float:
     """Return the chance of a change in the count, if so many jobs come and go on average."""
-    size, product = abs(change), coming * going
+    size = abs(change)
+    product = coming * going
     if product < 4:  # noqa: PLR2004 (up to here, eight terms of the series are enough)
         term = series = 1.0
         for number in range(1, 9):

@@ -141,7 +141,8 @@ def cause_of(failed: FailedJobs, struck_at: float, others: Iterable[TargetReport
     """
     good = bad = busy = 0
     for row in (report.row for report in others if report.live):
-        ended_at, began_at = row.message_at or -math.inf, row.proof_started_at or -math.inf
+        ended_at = row.message_at or -math.inf
+        began_at = row.proof_started_at or -math.inf
         has_recovered = row.proven_running and ended_at < began_at < now - failed.outlived_seconds
         if ended_at >= failed.since and means(row.message_code, Kind.ERROR) and not has_recovered:
             bad += 1

@@ -109,7 +109,8 @@ def even_part(wanted: int, places: Iterable[Place], batch: int = BATCH) -> int:
     """Return how many machines of a burst one host takes: a `batch`, or more if the others need it to."""
     if wanted <= batch:
         return batch
-    left, rooms = wanted, sorted(place.room for place in places if not place.has_started)
+    left = wanted
+    rooms = sorted(place.room for place in places if not place.has_started)
     for number, room in enumerate(rooms):
         if room >= (part := math.ceil(left / (len(rooms) - number))):
             return max(batch, part)

@@ -23,7 +23,9 @@ SURE, LIKELY = 12.0, 3.0
 """Limits for `_surprise`. By chance, they are reached about once in a million times, and once in 100."""
 MARGIN = 0.05
 """New workers may fail this part of their jobs more than old ones, and half as many again."""
-ALL_FAILED_JOBS, ALL_FAILED_SECONDS, OLD_SUCCESSES = 10, 30.0, 3
+ALL_FAILED_JOBS = 10
+ALL_FAILED_SECONDS = 30.0
+OLD_SUCCESSES = 3
 
 
 class Round(msgspec.Struct, frozen=True):
@@ -75,7 +77,8 @@ class Comparison(msgspec.Struct):
         if new.failed:
             self.failed_at = now
             if self._first_failure_at == math.inf:
-                self._first_failure_at, self._old_before_failure = now, self.total.old
+                self._first_failure_at = now
+                self._old_before_failure = self.total.old
         if not self._open.new_tried and now >= self._opened_at + ROUND_SECONDS:
             self._open, self._opened_at = Round(), now  # those of the old workers were too early
         self.total = Round(self.total.new + new, self.total.old + old)
@@ -85,10 +88,12 @@ class Comparison(msgspec.Struct):
         self._opened_at = min(self._opened_at, now)
         if self._open.has_both and now >= self._opened_at + ROUND_SECONDS:
             self._rounds = [*self._rounds, self._open][-ROUNDS_KEPT:]
-            self._open, self._opened_at = Round(), now
+            self._open = Round()
+            self._opened_at = now
             by_excess = sorted(self._rounds, key=lambda one: one.new.failed - one.expected)
             surprise = _surprise(by_excess[:-ROUNDS_EXCUSED])
-            self.is_worse, self._may_be_worse = surprise >= SURE, surprise >= LIKELY
+            self.is_worse = surprise >= SURE
+            self._may_be_worse = surprise >= LIKELY
 
     @property
     def _recent(self) -> list[Round]:
@@ -113,7 +118,8 @@ class Comparison(msgspec.Struct):
         A version that fails at once may empty the queue. Or it has replaced the only worker: `old_are_gone`
         means that there are none, and that their last jobs succeeded.
         """
-        new, old = self.total.new, self.total.old - self._old_before_failure
+        new = self.total.new
+        old = self.total.old - self._old_before_failure
         if new.succeeded or new.failed < ALL_FAILED_JOBS or self.total.old.failed:
             return False
         has_had_time = now >= self._first_failure_at + ALL_FAILED_SECONDS

@@ -98,10 +98,14 @@ def at_least(free: Resources, least: Resources, most: Resources) -> Resources:
 
 
 def _changed(free: Resources, allocations: Iterable[Allocation], sign: int) -> Resources:
-    processors, memory, disk, gpu_count = free.processors, free.memory_bytes, free.disk_bytes, free.gpus
+    processors = free.processors
+    memory = free.memory_bytes
+    disk = free.disk_bytes
+    gpu_count = free.gpus
     places = free.gpu_places
     for one in allocations:
-        target, change = one.target, sign * one.processors
+        target = one.target
+        change = sign * one.processors
         processors += change
         memory += change * target.memory_bytes_per_processor
         disk += change * target.disk_gb_per_processor * GB
@@ -118,11 +122,13 @@ def room_at(target: Target, whole: Resources, taken: Iterable[Allocation], now: 
     has no end, so it is not waited for.
     """
     by_end = sorted(taken, key=lambda allocation: allocation.ends_at)
-    free, at = without(whole, by_end), now
+    free = without(whole, by_end)
+    at = now
     for allocation in by_end:
         if fits(target, free):
             break
-        free, at = freed(free, (allocation,)), max(at, allocation.ends_at)
+        free = freed(free, (allocation,))
+        at = max(at, allocation.ends_at)
     return at if math.isfinite(at) and fits(target, free) and has_time(target, whole, at) else None
 
 
@@ -139,7 +145,8 @@ def frees_gradually(target: Target, whole: Resources, taken: Iterable[Allocation
 
 def _taken_by(one: Allocation) -> tuple[int, int, int, int]:
     """Return what a machine uses, in the order of `needs`."""
-    target, processors = one.target, one.processors
+    target = one.target
+    processors = one.processors
     memory = target.memory_bytes_per_processor * processors
     return processors, memory, target.disk_gb_per_processor * processors, target.gpus
 

@@ -6,7 +6,11 @@ import msgspec
 
 from vacnet.decide import tickets
 
-SIZE_VERSION, WORKERS_VERSION, DEMAND_VERSION, MEMORY_VERSION, RESOURCES_VERSION = 2, 3, 4, 5, 6
+SIZE_VERSION = 2
+WORKERS_VERSION = 3
+DEMAND_VERSION = 4
+MEMORY_VERSION = 5
+RESOURCES_VERSION = 6
 
 
 class Rules(msgspec.Struct, frozen=True):

@@ -86,7 +86,8 @@ def add_up(
         parts: The fraction of the space that each of these targets is promised now.
         now: The time.
     """
-    had, corrections = dict.fromkeys(parts, 0.0), dict.fromkeys(parts, 0.0)
+    had = dict.fromkeys(parts, 0.0)
+    corrections = dict.fromkeys(parts, 0.0)
     on_host: defaultdict[str, float] = defaultdict(float)
     for name in parts:
         for factory, (use, has) in uses[name].items():
@@ -95,7 +96,8 @@ def add_up(
             had[name] += had_there
             on_host[factory] += had_there
             corrections[name] += kept * use.correction
-    total, balances = sum(had.values()), {}
+    total = sum(had.values())
+    balances = {}
     for name, part in parts.items():
         covered = sum(on_host[factory] for factory in uses[name])
         promised = total * (part + corrections[name] / covered) if covered else 0.0
@@ -158,7 +160,8 @@ def _lags(parties: Sequence[_Party], capacity: float) -> list[float]:
 
 def _bisect_scale(total_lag: Callable[[float], float]) -> float:
     """Return the scale at which the total lag turns negative; it falls as the scale grows."""
-    low, high = 0.0, SCALE_MAX
+    low = 0.0
+    high = SCALE_MAX
     for _ in range(SCALE_STEPS):
         middle = (low + high) / 2
         if total_lag(middle) >= 0:

@@ -88,7 +88,9 @@ class Turnover(msgspec.Struct):
 
     def add(self, work: float, now: float) -> None:
         recent, usual = self._faded(now)
-        self._recent, self._usual, self._at = recent + work, usual + work, now
+        self._recent = recent + work
+        self._usual = usual + work
+        self._at = now
 
     def surge(self, now: float) -> float:
         """Return how much more than usual has ended in the last `KNOWN_SECONDS`."""
@@ -140,7 +142,8 @@ def draw(
     ending: Mapping[str, float] = NONE_ENDING,
 ) -> Choice:
     """Pick one of the contenders at random, weighted by deficit; `deficits` explains the arguments."""
-    lots, mark = deficits(contenders, running, free, ending), rng.random()
+    lots = deficits(contenders, running, free, ending)
+    mark = rng.random()
     return Choice(lots, running, free, mark, choose(lots, mark))
 
 
@@ -216,7 +219,8 @@ def _max_min_fair(
     total = sum(one.share for one in sharing)
     for one in sorted(sharing, key=lambda one: demands[one.target] / one.share):
         shares[one.target] = min(demands[one.target], capacity * one.share / max(total, one.share))
-        capacity, total = capacity - shares[one.target], total - one.share
+        capacity = capacity - shares[one.target]
+        total = total - one.share
     return shares
 
 

@@ -126,7 +126,8 @@ class TargetTotals:
 
     def _count_all(self) -> None:
         reports = self.reports.values()
-        self.sums, self.maxima = _sums(reports, self.identity), _maxima(reports)
+        self.sums = _sums(reports, self.identity)
+        self.maxima = _maxima(reports)
         self.bits: dict[str, int] = {}
         """Ticket bits of the factories that hold any."""
         self.claims: dict[str, TargetReport] = {}
@@ -311,7 +312,8 @@ def _has_same_counts(before: TargetReport, report: TargetReport) -> bool:
 
     Most rows do: only their window is new, and they have nothing that counts under a window.
     """
-    was, row = before.row, report.row
+    was = before.row
+    row = report.row
     if row.tickets or row.proofs or row.noworks or row.uncontradicted or row.claim != NO_CLAIM:
         return False
     return not row.jobs_set_aside and replace(before, row=replace(was, window=row.window)) == report
@@ -319,7 +321,8 @@ def _has_same_counts(before: TargetReport, report: TargetReport) -> bool:
 
 def _only_repeats_answer(before: TargetReport, report: TargetReport) -> bool:
     """Return whether a new row only has a later poll with the same counts, as each idle queue's has."""
-    was, row = before.row, report.row
+    was = before.row
+    row = report.row
     if (
         was.waiting_at is None
         or row.waiting_at is None

@@ -84,7 +84,8 @@ def turn_of(status: TargetStatus, factory: str) -> Turn | None:
     free = list(free_tickets(status, except_factory=factory))
     if not free:
         return None
-    own, busy = _priority(status, factory, free[0]), {claim.factory for claim in status.claims}
+    own = _priority(status, factory, free[0])
+    busy = {claim.factory for claim in status.claims}
     ahead = sum(_priority(status, name, free[0]) < own for name in status.candidates if name not in busy)
     rank, index = divmod(ahead, len(free))
     return Turn(free[index], rank)
@@ -149,7 +150,8 @@ def machines_left(
         except_processors: Processors in use that are not counted.
     """
     counted = status.claims if claims is None else tuple(claims)
-    target, left = status.target, NO_CAP
+    target = status.target
+    left = NO_CAP
     if target.max_machines_running:
         machines = status.machines_running + status.machines_starting - status.demand.lost
         left = target.max_machines_running - machines - claimed_machines(target, counted)
@@ -224,14 +226,17 @@ class Growth(msgspec.Struct):
         """Expect another round after the first probe, and whenever more machines have work than before."""
         size = max(status.proofs, proven(status))
         if status.demand.is_known or status.is_paused or status.needs_probe:
-            self._most, self._until = None, -math.inf
+            self._most = None
+            self._until = -math.inf
         elif status.state is WindowState.PROBING:
             if self._most is None and status.unproven:
-                self._most, self._until = 0, now + GROWTH_SECONDS_MAX
+                self._most = 0
+                self._until = now + GROWTH_SECONDS_MAX
         elif size > (self._most or 0) and status.proof_at and status.proof_started_at is not None:
             seconds = status.proof_at - status.proof_started_at
             wait = min(GROWTH_SECONDS_MAX, GROWTH_PROOFS * seconds + 2 * RANK_SECONDS)
-            self._most, self._until = size, now + wait * (seconds < GROWTH_SECONDS_MAX)
+            self._most = size
+            self._until = now + wait * (seconds < GROWTH_SECONDS_MAX)
 
     def goes_on(self, now: float) -> bool:
         return now < self._until

@@ -27,7 +27,8 @@ class UseLedger(msgspec.Struct, frozen=True):
 
     def advanced(self, has: Mapping[str, float], terms: Terms, now: float) -> UseLedger:
         """Return the ledger now, if targets have had these processors x weight since `at`."""
-        parts, half_lives = terms.parts, max(0.0, now - self.at) / terms.half_life_seconds
+        parts = terms.parts
+        half_lives = max(0.0, now - self.at) / terms.half_life_seconds
         busy = sum(has.get(name, 0.0) for name in parts)
         # The same use is a smaller part of a longer time.
         scale = min(1.0, self.half_life_seconds / terms.half_life_seconds)
@@ -45,7 +46,8 @@ class UseLedger(msgspec.Struct, frozen=True):
 
         Only `machines` that still run count for it; each is a start, target and processors x weight.
         """
-        ledger, has = self, dict[str, float]()
+        ledger = self
+        has = dict[str, float]()
         for began, name, work in sorted(machines):
             if began > ledger.at:
                 ledger = ledger.advanced(has, terms, began)

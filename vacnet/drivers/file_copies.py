@@ -53,7 +53,8 @@ def named_paths(target: Target) -> Iterator[str]:
 
 def copy_files(spec: Spec, site_files: str, more: Iterable[Path] = ()) -> Copies:
     """Copy a machine's read-only mounts and `more`, as far as they are in `site_files`. May block."""
-    target, folder = spec.target, spec.directory / COPIES
+    target = spec.target
+    folder = spec.directory / COPIES
     if not (site_files and target.is_replaced):
         return {}
     mounts = host_mounts(target)
@@ -143,7 +144,8 @@ def _walk_all(paths: Iterable[Path]) -> Iterator[tuple[Path, int]]:
     files = total = 0
     for top in paths:
         for path, handle in _walk(top, None, top.lstat().st_dev, 0):
-            files, total = files + 1, total + os.fstat(handle).st_size
+            files = files + 1
+            total = total + os.fstat(handle).st_size
             if files > FILES_MAX or total > BYTES_MAX:
                 raise OSError(errno.EFBIG, f"more than {FILES_MAX} files or {size(BYTES_MAX)}", str(top))
             yield path, handle
@@ -170,7 +172,8 @@ def _walk(path: Path, parent: int | None, device: int, depth: int) -> Iterator[t
 
 
 def _copy(original: int, copy: Path) -> None:
-    status, source = os.fstat(original), f"/proc/self/fd/{original}"
+    status = os.fstat(original)
+    source = f"/proc/self/fd/{original}"
     copy.parent.mkdir(0o700, parents=True, exist_ok=True)
     if stat.S_ISLNK(status.st_mode):
         copy.symlink_to(os.readlink("", dir_fd=original))

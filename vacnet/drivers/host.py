@@ -67,7 +67,8 @@ def parse_mounts(mountinfo: str) -> Iterator[Mount]:
     """Yield the mounts in order. If two have the same mount point, the later one hides the earlier."""
     for line in mountinfo.split("\n"):
         before, _, after = line.partition(" - ")
-        fields, source = before.split(" "), after.split(" ", 2)
+        fields = before.split(" ")
+        source = after.split(" ", 2)
         if len(fields) >= _FIXED_FIELDS and len(source) == 3:  # noqa: PLR2004 - kind, source and options
             yield Mount(
                 root=_unescape(fields[3]),
@@ -231,7 +232,9 @@ def explain_repository_error(path: Path, error: int) -> Problem | None:
 
 # --- for virtual machines: KVM ---------------------------------------------------------------------------
 
-KVM, QEMU, AUTO = "kvm", "qemu", "auto"
+KVM = "kvm"
+QEMU = "qemu"
+AUTO = "auto"
 _FLAGS = re.compile(r"^(?:flags|Features)\s*:.*\b(?:vmx|svm)\b", re.MULTILINE)
 _OWNER = re.compile(r"\+(\d+):\+(\d+)")
 

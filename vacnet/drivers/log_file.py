@@ -91,7 +91,8 @@ class LogFile:
             for path in (renamed_path(self._path, before), times_path(self._path, before)):
                 with contextlib.suppress(FileNotFoundError):
                     os.unlink(path)  # noqa: PTH108 (no pathlib)
-        full, self.file = self.file, os.open(self._path, os.O_RDWR | _APPEND, 0o640)
+        full = self.file
+        self.file = os.open(self._path, os.O_RDWR | _APPEND, 0o640)
         os.close(full)
         self._number += 1
         self.size = self._second = self._times_bytes = 0

@@ -53,7 +53,8 @@ RETRY_SECONDS = 60.0
 
 def accounting_owner(settings: Settings) -> AccountingOwner:
     """Return the site that is credited with the work. By default it is the space's domain, as in Vac."""
-    space, factory = settings.space.name, settings.factory.name
+    space = settings.space.name
+    factory = settings.factory.name
     site = settings.factory.site or space.partition(".")[2] or space
     return AccountingOwner(
         site=site,
@@ -150,7 +151,8 @@ class _Export:
     async def _write_sync_records(self, last: int) -> None:
         """Write how many records there should be for yesterday's month and the month before."""
         for begin, end in _months(datetime.now(UTC) - timedelta(days=1)):
-            since, until = begin.timestamp() - ROUNDING_SECONDS, end.timestamp() - ROUNDING_SECONDS
+            since = begin.timestamp() - ROUNDING_SECONDS
+            until = end.timestamp() - ROUNDING_SECONDS
             count = partial(count_accounted, last=last, since=since, until=until)
             if jobs := await self._read(count):
                 name = await self._write(apel.sync_record(self._owner, begin.year, begin.month, jobs))

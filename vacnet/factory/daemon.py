@@ -200,7 +200,8 @@ class Watch:
 
     def edited(self) -> bool:
         """Return whether anything has changed since the last call."""
-        before, self._last = self._last, self._signatures()
+        before = self._last
+        self._last = self._signatures()
         return self._last != before
 
     def _signatures(self) -> dict[Path, tuple[int, int, int, int] | None]:
@@ -295,7 +296,8 @@ async def _open_record(state: Path, name: str) -> Record:
 
 
 async def _run(factory: Factory, places: Places, opened: OpenedRecord, *, at_shutdown: bool) -> None:
-    settings_watch, events = opened.watch, SettingsEvents(places, opened.record, factory.notify)
+    settings_watch = opened.watch
+    events = SettingsEvents(places, opened.record, factory.notify)
 
     def read_keys() -> None:
         factory.use_keys(*usable_keys(factory.settings))
@@ -319,7 +321,8 @@ async def _run(factory: Factory, places: Places, opened: OpenedRecord, *, at_shu
             Watch(lambda: [Path(factory.settings.space.peers_file)]): read_peers,
         }
     )
-    loop, stop = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    stop = asyncio.Event()
     loop.add_signal_handler(signal.SIGTERM, stop.set)
     loop.add_signal_handler(signal.SIGINT, stop.set)
     loop.add_signal_handler(signal.SIGHUP, reloader.read_all)
@@ -371,7 +374,8 @@ async def _end_when_named(factory: Factory, stop: asyncio.Event) -> None:
 
 async def _run_until(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
     """Run `work`, but give up when `stop` is set; return whether the work was finished."""
-    working, stopped = asyncio.create_task(work), asyncio.create_task(stop.wait())
+    working = asyncio.create_task(work)
+    stopped = asyncio.create_task(stop.wait())
     try:
         await asyncio.wait((working, stopped), return_when=asyncio.FIRST_COMPLETED)
         if working.done():

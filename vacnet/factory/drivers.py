@@ -70,7 +70,8 @@ class Drivers:
             return DockerDriver(chosen, state, name, leftovers=leftovers)
 
         def libvirt(uri: str, leftovers: Leftovers = frozenset()) -> LibvirtDriver:
-            chosen, processors = replace(initial.libvirt, uri=uri), initial.factory.processors
+            chosen = replace(initial.libvirt, uri=uri)
+            processors = initial.factory.processors
             return LibvirtDriver(chosen, state, name, *given, processors=processors, leftovers=leftovers)
 
         def openstack(cloud: str, leftovers: Leftovers = frozenset()) -> OpenStackDriver:
@@ -149,7 +150,8 @@ class Drivers:
 
     def stored_image(self, target: Target) -> tuple[str, str] | None:
         """Return which of `image_stores` keeps a target's image, and under which key."""
-        driver, key = self.by_model()[target.machine_model], ""
+        driver = self.by_model()[target.machine_model]
+        key = ""
         if isinstance(driver, DockerDriver):
             key = image_reference(target.root_image)
         elif isinstance(driver, ApptainerDriver):

@@ -179,13 +179,15 @@ class ObservedAgent:
         self._effects = explained_effects(agent)
 
     def handle(self, event: Event, now: float) -> None:
-        before, began = self._agent.decision, time.perf_counter()
+        before = self._agent.decision
+        began = time.perf_counter()
         self._agent.handle(event, now)
         if self._agent.decision is not before:
             self._observe_seconds(time.perf_counter() - began)
 
     def effects(self) -> list[Effect]:
-        first, self._effects = self._effects, []
+        first = self._effects
+        self._effects = []
         return first + explained_effects(self._agent)
 
 

@@ -36,7 +36,8 @@ class ExcessLoad:
     """Follows the average. Nothing is counted while the load is too low for a veto."""
 
     def __init__(self, host: Host, running: Callable[[], Running]) -> None:
-        self._host, self._running = host, running
+        self._host = host
+        self._running = running
         self._average = 0.0
         self._measured_at = -math.inf  # after a restart, the first count stands for the last minutes
         self._counting = Tasks[None, float]()
@@ -65,11 +66,15 @@ class ExcessLoad:
 
     def _count(self, machines: Iterable[tuple[Machine, RunsProcesses]]) -> float:
         """Return how many threads add to the load at this moment, beyond their machines' processors."""
-        table, now, excess = processes.table(), boot_seconds(), 0.0
+        table = processes.table()
+        now = boot_seconds()
+        excess = 0.0
         children = processes.by_parent(table)
-        before, self._throttled = self._throttled, {}
+        before = self._throttled
+        self._throttled = {}
         for machine, driver in machines:
-            spec, tree = machine.spec, driver.process_tree(machine.spec.id)
+            spec = machine.spec
+            tree = driver.process_tree(machine.spec.id)
             if tree is None or tree.root not in table:
                 continue
             threads = sum(map(runnable_threads, (table[tree.root], *processes.below(tree.root, children))))

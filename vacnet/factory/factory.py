@@ -117,7 +117,8 @@ class Factory:
         starts. `on_step` is called with each step of a machine's life cycle.
         """
         state = Path(settings.state_directory)
-        self.settings, self._record = settings, record
+        self.settings = settings
+        self._record = record
         self._started_at = boot_seconds()
         self._restrictions = Restrictions()
         self._early_events: list[Event] | None = []
@@ -125,7 +126,8 @@ class Factory:
         self._background: set[asyncio.Task[None]] = set()
         self._servers = AsyncExitStack()
         self._log = EventLog(record)
-        self.notify, self._warnings = self._log.notify, self._log.warnings
+        self.notify = self._log.notify
+        self._warnings = self._log.warnings
         try:
             self._endpoint = Endpoint(settings.space.listen, self._datagram)
         except ListenError as error:
@@ -195,13 +197,22 @@ class Factory:
         )
 
     def _make_rollouts(self) -> None:
-        changed, is_copy = self._revisions_changed, lambda: bool(self._restrictions.settings)
+        changed = self._revisions_changed
         self._revisions = Revisions(
-            self._record, self._manager, lambda: self.settings, self.notify, changed, is_copy
+            self._record,
+            self._manager,
+            lambda: self.settings,
+            self.notify,
+            changed,
+            are_settings_a_copy=lambda: bool(self._restrictions.settings),
         )
         self._images = Images(self._revisions, self._drivers, self._sources, self._feed, changed)
-        machines, targets = self._manager.unfinished, lambda: self._agent.scheduler.targets
-        self._reports = ReportReader(machines, targets, lambda: self.settings.fetch, self._feed)
+        self._reports = ReportReader(
+            self._manager.unfinished,
+            lambda: self._agent.scheduler.targets,
+            lambda: self.settings.fetch,
+            self._feed,
+        )
         self._rollouts = new_rollouts(self._images, lambda: self._agent, self._warnings, self._host)
 
     def _make_orders(self) -> orders.AdminOrders:
@@ -240,7 +251,8 @@ class Factory:
         restored = await restore(self._record, self._manager, machines, *orders_given)
         rng = random.Random(secrets.randbits(64))
         self._agent = Agent(settings, restored, KeysChanged(()), rng, boot_seconds(), outlives_bugs=True)
-        state, report = Path(self.settings.state_directory), self._host.set_conditions
+        state = Path(self.settings.state_directory)
+        report = self._host.set_conditions
         self._conditions = ConditionWatch(
             self._agent, self._warnings, self._record, state, report, self.notify
         )
@@ -271,7 +283,8 @@ class Factory:
     async def serve(self) -> None:
         """Begin to receive datagrams, and open the control socket (or raise `SocketFileError`)."""
         self._endpoint.watch(asyncio.get_running_loop(), self._agent.gossip.table.heartbeat)
-        settings, servers = self.settings, self._servers
+        settings = self.settings
+        servers = self._servers
         snapshots = Snapshots(
             Path(settings.state_directory), partial(self._warnings.replace, Topic.SNAPSHOTS)
         )
@@ -459,7 +472,8 @@ class Factory:
         self._feed(SettingsChanged(self._agent_settings()))
 
     def _agent_settings(self) -> AgentSettings:
-        offer, advertised = self._drivers.offer, self._resolver.advertised
+        offer = self._drivers.offer
+        advertised = self._resolver.advertised
         targets = self._revisions.definitions()
         return for_agent(self.settings, targets, advertised, offer.processors, offer.given_up)
 
@@ -483,7 +497,8 @@ class Factory:
         await self._loop.settled()
 
     def _status(self) -> str:
-        machines, targets = len(self._manager.live()), len(self._targets.all())
+        machines = len(self._manager.live())
+        targets = len(self._targets.all())
         counted = f"{plural(machines, 'machine')} of {plural(targets, 'target')}"
         return "; ".join(filter(None, (self._restrictions.reason(), self._orders.drained(), counted)))
 

@@ -183,7 +183,8 @@ class HostMonitor:
         """Correct the deadline, which is a time of day, when the wall clock is set, as after a boot."""
         while True:
             await tick(CLOCK_SECONDS)
-            applied, deadline_at = self.facts.deadline_at, deadline()
+            applied = self.facts.deadline_at
+            deadline_at = deadline()
             if applied and deadline_at and abs(deadline_at - applied) > CLOCK_STEP_SECONDS:
                 apply()
 

@@ -55,7 +55,9 @@ class Journal:
         warnings: Warnings,
     ) -> None:
         """`is_finished` says whether a machine's log is complete."""
-        self._record, self._settings, self._is_finished = record, settings, is_finished
+        self._record = record
+        self._settings = settings
+        self._is_finished = is_finished
         self._warnings = warnings
         self._state = Path(settings().state_directory)
         self._socket: socket.socket | None = None
@@ -82,7 +84,8 @@ class Journal:
     async def _follow(self) -> None:
         if not self._is_on():
             return
-        logs, saved = MachineLogs(self._record, self._state / "machines", self._is_finished), self._load()
+        logs = MachineLogs(self._record, self._state / "machines", self._is_finished)
+        saved = self._load()
         if saved:
             await logs.resume(saved.serial, saved.places)
         else:

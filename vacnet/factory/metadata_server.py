@@ -273,7 +273,8 @@ class MetadataServer:
             )
         except OSError as error:
             where = format_address(address, port)
-            why, remedy = os.strerror(error.errno or 0), _LISTEN_REMEDIES.get(error.errno or 0, "")
+            why = os.strerror(error.errno or 0)
+            remedy = _LISTEN_REMEDIES.get(error.errno or 0, "")
             raise UnavailableError(
                 "metadata.cannot-listen",
                 f"the metadata service cannot listen on {where} ({why})",
@@ -328,7 +329,8 @@ class MetadataServer:
         if not served.limit.take(now):
             return _TOO_MANY
         headers = {name.lower(): value for name, value in request.headers.items()}
-        asked, home = Request(request.method, path, headers), served.client.spec.directory
+        asked = Request(request.method, path, headers)
+        home = served.client.spec.directory
         if is_server and (own := respond_to_server(asked, home, may_launch=self._may_launch(request))):
             return own
         answer = respond(asked, MachineMetadata(served.client, self._site, served.base), self._tokens, now)

@@ -73,7 +73,8 @@ def _new_key() -> bytes:
     from cryptography.hazmat.primitives.asymmetric import ec
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-    key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=vacnet")
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name.from_rfc4514_string("CN=vacnet")
     begins = dt.datetime.fromtimestamp(0, dt.UTC)
     builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
     certificate = builder.not_valid_before(begins).not_valid_after(_NO_END).sign(key, hashes.SHA256())
@@ -92,10 +93,13 @@ class OptionalTls(asyncio.BufferedProtocol, asyncio.Transport):
 
     def __init__(self, key: Callable[[], TlsKey | None], connection: Connection) -> None:
         super().__init__()
-        self._key, self._connection = key, connection
-        self._is_new, self._is_paused = True, False
+        self._key = key
+        self._connection = connection
+        self._is_new = True
+        self._is_paused = False
         self._tls: ssl.SSLObject | None = None
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._buffer = memoryview(b"")
         self._handshake_bytes = 0
 

@@ -92,7 +92,8 @@ class QueueAsker:
             await self._disconnect(math.inf)
 
     async def _count(self, asked: AskQueue) -> Count:
-        target, name = asked.target, asked.target.name
+        target = asked.target
+        name = asked.target.name
         if target.queue is None:
             return await self._counters.setdefault(name, JobCounter()).count(target)
         if name not in self._connections:
@@ -123,7 +124,8 @@ class QueueAsker:
 
     async def _answer_for(self, asked: AskQueue) -> None:
         target = asked.target
-        name, source = target.name, target.queue or target.work_command
+        name = target.name
+        source = target.queue or target.work_command
         answer = QueueAnswered(name, None)
         try:
             count = await self._count(asked)
@@ -148,12 +150,14 @@ class QueueAsker:
 
     def _note_failure(self, name: str, source: Queue | str, problem: Problem) -> None:
         self.failure_counts[name] += 1
-        now, failure = self._clock(), self._failures.get(name)
+        now = self._clock()
+        failure = self._failures.get(name)
         if failure is None or failure.source != source:
             self._failures[name] = _Failure(source, problem, now)
             return
         if now >= failure.worded_at + QUIET_SECONDS or not failure.is_shown(now):
-            failure.problem, failure.worded_at = problem, now
+            failure.problem = problem
+            failure.worded_at = now
         failure.is_repeated |= failure.works_since <= now
         failure.works_since = math.inf
 
@@ -165,7 +169,8 @@ class QueueAsker:
 
     def _review(self) -> None:
         """Forget old failures and those of queues that are no longer used, and warn of the others."""
-        now, sources = self._clock(), self._sources() if self._failures else {}
+        now = self._clock()
+        sources = self._sources() if self._failures else {}
         self._failures = {
             name: failure
             for name, failure in self._failures.items()

@@ -37,7 +37,8 @@ def for_agent(
         offered: the processors that the factory's project has room for, if it looks after one.
         given_up: the servers that its cloud is still building for machines that are over.
     """
-    factory, space = settings.factory, settings.space
+    factory = settings.factory
+    space = settings.space
     room = factory_resources(factory)
     of_host = AgentSettings(
         space=space.name,

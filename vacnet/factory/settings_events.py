@@ -48,7 +48,9 @@ class SettingsEvents:
     """Compares a factory's files with those that it last saw."""
 
     def __init__(self, places: Places, record: Record, notify: Callable[[Notify], None]) -> None:
-        self._places, self._record, self._notify = places, record, notify
+        self._places = places
+        self._record = record
+        self._notify = notify
         self._marks: dict[str, tuple[tuple[int, ...], str]] = {}
         self._credentials: frozenset[str] = frozenset()
         self._repeats: Counter[str] = Counter()
@@ -69,8 +71,10 @@ class SettingsEvents:
 
     def _look(self) -> tuple[Push | None, dict[str, str] | None, float]:
         """Return the last push, the marks unless a push came between, and the processor time for listing."""
-        config, began = self._places.config, time.thread_time()
-        push, found = read_push(config), dict(islice(self._files(), PATHS_MAX))
+        config = self._places.config
+        began = time.thread_time()
+        push = read_push(config)
+        found = dict(islice(self._files(), PATHS_MAX))
         seconds = time.thread_time() - began
         marks = {path: self._mark(path, status) for path, status in found.items()}
         if marks != self._marks:
@@ -122,7 +126,8 @@ class SettingsEvents:
 
     def _without_repeats(self, paths: list[str]) -> list[str]:
         if boot_seconds() > self._repeats_since + REPEAT_SECONDS:
-            self._repeats, self._repeats_since = Counter(), boot_seconds()
+            self._repeats = Counter()
+            self._repeats_since = boot_seconds()
         self._repeats.update(path for path in paths if path.startswith("files/"))
         return [path for path in paths if self._repeats[path] <= REPEATS_MAX]
 

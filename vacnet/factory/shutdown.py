@@ -47,7 +47,8 @@ class HostShutdown:
     """What a factory does when its host shuts down."""
 
     def __init__(self, orders: AdminOrders) -> None:
-        self._orders, self._manager = orders, orders.manager
+        self._orders = orders
+        self._manager = orders.manager
 
     def forbid_starts(self) -> None:
         """Keep a factory that has not started yet from starting machines."""
@@ -72,7 +73,8 @@ class HostShutdown:
         reached_at = boot_seconds()
         while boot_seconds() < min(deadline_at, reached_at + ENGINE_AWAY_SECONDS):
             notify_systemd(EXTEND_TIMEOUT_USEC=EXTEND_SECONDS * 1_000_000)
-            models, (epilogs, _failed) = self._manager.models(), self._manager.epilogs_left()
+            models = self._manager.models()
+            epilogs, _failed = self._manager.epilogs_left()
             if not models and not epilogs:
                 return
             remaining = await self._manager.find_remaining()

@@ -232,7 +232,8 @@ async def watch_losses(endpoint: Endpoint, notify: Callable[[Notify], None], war
     dropped = 0
     while True:
         await tick(CHECK_SECONDS)
-        before, dropped = dropped, endpoint.dropped_by_kernel()
+        before = dropped
+        dropped = endpoint.dropped_by_kernel()
         if dropped > before:
             fields = {"datagrams": dropped - before, "since_start": dropped}
             notify(Notify("gossip.dropped", fields, warning=True))

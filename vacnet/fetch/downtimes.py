@@ -74,7 +74,8 @@ class Downtimes:
 
     def draining(self) -> Outage | None:
         """Return the outage that prevents machines from starting now, if there is one."""
-        now, before = self._wall(), self._settings.hours_before * HOUR
+        now = self._wall()
+        before = self._settings.hours_before * HOUR
         return next((one for one in self._known.outages if one.start - before <= now < one.end), None)
 
     def deadline(self) -> float | None:
@@ -90,7 +91,8 @@ class Downtimes:
 
     def set_settings(self, settings: DowntimeSettings) -> None:
         """Apply new settings. If there is a copy of GOCDB's last answer, it is used at once."""
-        before, self._settings = self._settings, settings
+        before = self._settings
+        self._settings = settings
         if settings == before:
             return
         if (settings.gocdb_url, settings.site) != (before.gocdb_url, before.site):
@@ -136,7 +138,8 @@ class Downtimes:
                 await asyncio.sleep(CHECK_SECONDS)
 
     def _report_changes(self) -> None:
-        before, self._reported = self._reported, (self.draining(), self.deadline())
+        before = self._reported
+        self._reported = (self.draining(), self.deadline())
         if self._reported == before:
             return
         self._changed()

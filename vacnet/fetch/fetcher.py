@@ -113,7 +113,8 @@ class Failures:
         self, source: object, error: UnavailableError, confirm_gone_seconds: float = 0.0
     ) -> UnavailableError:
         """Remember an error and return it. For `confirm_gone_seconds`, "gone" counts as a plain error."""
-        now, previous = self._clock(), self.latest.pop(source, None)
+        now = self._clock()
+        previous = self.latest.pop(source, None)
         gone_at = previous.gone_at if previous else None
         if isinstance(error, WithdrawnError):
             gone_at = now if gone_at is None else gone_at
@@ -279,7 +280,8 @@ class Fetcher:
         return self._sessions[is_guarded]
 
     async def _close_sessions(self) -> None:
-        sessions, self._sessions = self._sessions, {}
+        sessions = self._sessions
+        self._sessions = {}
         for session in sessions.values():
             await session.close()
 
@@ -306,7 +308,8 @@ HOST_CA_FILES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/ca-trust/extrac
 
 def _host_tls_context() -> ssl.SSLContext:
     """Trust what the host's other programs trust, whichever Python this is."""
-    context, defaults = ssl.create_default_context(), ssl.get_default_verify_paths()
+    context = ssl.create_default_context()
+    defaults = ssl.get_default_verify_paths()
     # Python 3.13 and later would refuse a CA without a key usage, as `openssl req -x509` makes it.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if defaults.openssl_cafile_env not in os.environ:
@@ -412,9 +415,11 @@ class Cache:
     def _prune(self, newest: Path) -> None:
         """Delete the copies confirmed longest ago until the rest is within the limits."""
         copies = [(path.stat(), path) for path in self._directory.glob(f"*/*{SUFFIX}") if path != newest]
-        total, count = newest.stat().st_size, 1
+        total = newest.stat().st_size
+        count = 1
         for status, path in sorted(copies, key=lambda found: found[0].st_mtime, reverse=True):
-            total, count = total + status.st_size, count + 1
+            total = total + status.st_size
+            count = count + 1
             if total > BYTES_MAX or count > COPIES_MAX:
                 path.unlink(missing_ok=True)
 

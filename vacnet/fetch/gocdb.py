@@ -90,7 +90,8 @@ def read_outages(
         ):
             continue
         try:
-            service, outage = _service(fields), _outage(fields)
+            service = _service(fields)
+            outage = _outage(fields)
         except ProblemError as error:
             problems[error.problem.about(f"downtime {_text(fields, 'PRIMARY_KEY') or '?'} is ignored")] = None
             continue
@@ -126,7 +127,8 @@ def _site_wide_outages(
         if service in registered
         for begins, time in enumerate((outage.end, outage.start))
     ]
-    down, last = Counter[Service](), Outage(0.0, 0.0, "")
+    down = Counter[Service]()
+    last = Outage(0.0, 0.0, "")
     for time, begins, service, outage in sorted(changes, key=lambda change: change[:2]):
         if begins:
             down[service] += 1
@@ -141,7 +143,8 @@ def _site_wide_outages(
 
 
 def _outage(fields: Mapping[str, str]) -> Outage:
-    start, end = _parse_time(fields, "FORMATED_START_DATE"), _parse_time(fields, "FORMATED_END_DATE")
+    start = _parse_time(fields, "FORMATED_START_DATE")
+    end = _parse_time(fields, "FORMATED_END_DATE")
     if not 0 < end - start <= SECONDS_MAX:
         times = f"from {fields['FORMATED_START_DATE']} to {fields['FORMATED_END_DATE']}"
         flaw = "more than a year" if end > start else "but must end after it begins"

@@ -128,7 +128,8 @@ def redirect_target(start: str, current: str, location: str) -> str:
             f"the server redirects to a file on this host ({redact_url(target)})",
             "vacnet does not follow such redirects",
         )
-    new, first = urlsplit(target), urlsplit(start)
+    new = urlsplit(target)
+    first = urlsplit(start)
     if (urlsplit(current).scheme, new.scheme) == ("https", "http"):
         raise UnavailableError(
             "redirect.insecure",
@@ -241,7 +242,8 @@ async def open_url(
         TimeoutError: the server took too long.
         UnavailableError: an address or a redirect is not allowed, or there are too many redirects.
     """
-    url, is_guarded = start.url, start.guard is Guard.ALL
+    url = start.url
+    is_guarded = start.guard is Guard.ALL
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_SECONDS, sock_read=silence_seconds)
     for _ in range(REDIRECTS_MAX + 1):
         if is_guarded:  # with aiohttp's own parser, which turns some other characters into digits and dots
@@ -257,7 +259,8 @@ async def open_url(
                 return
             location = response.headers.get("Location", "")
             response.close()
-        url, is_guarded = redirect_target(start.url, url, location), start.guard is not Guard.NONE
+        url = redirect_target(start.url, url, location)
+        is_guarded = start.guard is not Guard.NONE
     raise UnavailableError(
         "redirect.too-many",
         f"the server redirected the request more than {REDIRECTS_MAX} times, most recently to "
@@ -352,11 +355,14 @@ RETRY_SECONDS_MAX = 3600.0
 def status_error(response: aiohttp.ClientResponse, proxy: str) -> UnavailableError:
     """Build the error for a response with an error status; `proxy` is the proxy that was used, if any."""
     phrase = (response.reason or "")[:60]
-    code, sender = "http.status", "the server"
+    code = "http.status"
+    sender = "the server"
     if _is_from_proxy(response.headers):
-        code, sender = "proxy.status", "a web proxy"
+        code = "proxy.status"
+        sender = "a web proxy"
     elif proxy and response.url.scheme == "http" and response.status in REFUSAL_STATUSES:
-        code, sender = "proxy.refused", f"the proxy {redact_url(proxy)} or the server"
+        code = "proxy.refused"
+        sender = f"the proxy {redact_url(proxy)} or the server"
     elif response.status in GONE_STATUSES:
         code = "http.gone"
     status = f"{response.status} {phrase if phrase.isprintable() else ''}".rstrip()

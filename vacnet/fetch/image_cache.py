@@ -245,8 +245,10 @@ class ImageCache:
         """Return how many bytes must be removed for the cache's limit and for the disk's free space."""
         sizes = {file: _size(file) for file in self._files()}
         reserved = sum(max(0, end - sizes.get(part, 0)) for part, end in self._downloading.items())
-        used_bytes, available = sum(sizes.values()) + reserved, free_bytes(self.directory) - reserved
-        in_cache, on_disk = used_bytes + need_bytes - budget_bytes, need_bytes + SPARE_BYTES - available
+        used_bytes = sum(sizes.values()) + reserved
+        available = free_bytes(self.directory) - reserved
+        in_cache = used_bytes + need_bytes - budget_bytes
+        on_disk = need_bytes + SPARE_BYTES - available
         if in_cache > unused_bytes:
             raise UnavailableError(
                 "image.cache-full",

@@ -165,7 +165,8 @@ class Download:
             )
         if not offset:
             await asyncio.to_thread(self._cache.begin, self._address, Part(validators, total))
-        self.progress.received_bytes, self.progress.total_bytes = offset, total
+        self.progress.received_bytes = offset
+        self.progress.total_bytes = total
         await self._make_room(max(0, total - offset))
         await self._write(response, total)
         return validators
@@ -175,7 +176,8 @@ class Download:
         self.evicted += await asyncio.to_thread(self._cache.make_room, self._address, need_bytes, budget)
 
     async def _write(self, response: aiohttp.ClientResponse, total: int) -> None:
-        progress, bytes_max = self.progress, total or self._settings.image_bytes_max
+        progress = self.progress
+        bytes_max = total or self._settings.image_bytes_max
         with self._cache.part_path(self._address).open("ab") as part:
             async for chunk in _chunks(response, self._settings.timeout_seconds):
                 if progress.received_bytes + len(chunk) > bytes_max:
@@ -214,7 +216,8 @@ async def _chunks(response: aiohttp.ClientResponse, window_seconds: float) -> As
         UnavailableError: during `window_seconds`, it was slower than `BYTES_PER_SECOND_MIN`.
     """
     clock = asyncio.get_running_loop().time
-    since, received_bytes = clock(), 0
+    since = clock()
+    received_bytes = 0
     async for chunk in response.content.iter_chunked(CHUNK_BYTES):
         yield chunk
         received_bytes += len(chunk)
@@ -226,7 +229,8 @@ async def _chunks(response: aiohttp.ClientResponse, window_seconds: float) -> As
                     f"the server is too slow ({size(received_bytes)} in {seconds:.1f} seconds)",
                     "the download will be retried",
                 )
-            since, received_bytes = clock(), 0
+            since = clock()
+            received_bytes = 0
 
 
 # --- ranges -----------------------------------------------------------------------------------------
@@ -254,7 +258,8 @@ def _continues(response: aiohttp.ClientResponse, part: Part) -> bool:
     """
     if response.status != PARTIAL:
         return response.status != BAD_RANGE
-    new, old = Validators.from_response(response), part.validators
+    new = Validators.from_response(response)
+    old = part.validators
     same_date = new.last_modified in {"", old.last_modified}  # optional in partial responses
     same_length = part.total_bytes in {0, _total(response) or part.total_bytes}
     return new.etag == old.etag and same_date and same_length and _first_byte(response) == part.received_bytes

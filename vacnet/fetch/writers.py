@@ -29,7 +29,9 @@ FIRST_LINE_BYTES = 256
 
 _ACL_ENTRY = struct.Struct("<HHI")
 """Kind, permissions and id; the entries follow a version of four bytes."""
-_ACL_USER, _ACL_OWNING_GROUP, _ACL_GROUP = 0x02, 0x04, 0x08
+_ACL_USER = 0x02
+_ACL_OWNING_GROUP = 0x04
+_ACL_GROUP = 0x08
 _ACL_WRITE = 0x02
 
 
@@ -55,7 +57,8 @@ def check_writers(path: Path, code: str, trusted: Collection[int]) -> Problem | 
     """
     steps = list(_steps(path))
     for step, status in steps:
-        name, is_link = quote(str(step)), stat.S_ISLNK(status.st_mode)
+        name = quote(str(step))
+        is_link = stat.S_ISLNK(status.st_mode)
         if is_link and not step.parent.stat().st_mode & stat.S_ISVTX:  # then owning it gives no right
             continue
         if status.st_uid not in trusted:
@@ -75,7 +78,9 @@ def check_writers(path: Path, code: str, trusted: Collection[int]) -> Problem | 
 
 def _steps(path: Path) -> Iterator[tuple[Path, os.stat_result]]:
     """Yield each directory and link that the kernel passes on its way to a file, and then the file."""
-    here, ahead, links = Path("/"), list(path.absolute().parts), 0
+    here = Path("/")
+    ahead = list(path.absolute().parts)
+    links = 0
     while ahead:
         name = ahead.pop(0)
         step = here.parent if name == ".." else here / name

@@ -117,7 +117,8 @@ def _read_key(path: Path) -> RSAPrivateKey | EllipticCurvePrivateKey:
         # The key is compared with its certificate instead, which is a thousand times faster.
         key = load_pem_private_key(_read(path, "key"), None, unsafe_skip_rsa_key_validation=True)
     except TypeError:
-        file, copy = shlex.quote(str(path)), shlex.quote(f"{path}.key")
+        file = shlex.quote(str(path))
+        copy = shlex.quote(f"{path}.key")
         raise UnavailableError(
             "x509.key-encrypted",
             f"the key {path} is password-protected",
@@ -174,7 +175,8 @@ def make_proxy(signer: Signer, until_wall: int, *, legacy: bool) -> bytes:
     from cryptography.hazmat.primitives.asymmetric import rsa
 
     key = rsa.generate_private_key(EXPONENT, KEY_BITS)
-    issuer, serial = signer.certificates[0], secrets.randbits(63) + 1
+    issuer = signer.certificates[0]
+    serial = secrets.randbits(63) + 1
     not_before = max(issuer.not_valid_before_utc.timestamp(), time.time() - CLOCK_SKEW_SECONDS)
     builder = (
         x509.CertificateBuilder()

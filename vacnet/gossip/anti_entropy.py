@@ -75,7 +75,8 @@ def list_differences(table: Table, theirs: list[int], rng: Random) -> tuple[int,
     mine = table.bucket_hashes(count)
     differing = [bucket for bucket in range(count) if mine[bucket] != theirs[bucket]]
     rng.shuffle(differing)
-    covered, entries = 0, list[Entry]()
+    covered = 0
+    entries = list[Entry]()
     for bucket in differing:
         more = [entry_of(member) for member in table.in_bucket(bucket, count)]
         if len(entries) + len(more) > constants.ENTRIES_MAX:
@@ -94,12 +95,14 @@ def compare(table: Table, digest: Digest, excluded: frozenset[bytes]) -> tuple[l
         entry.factory_id: entry for entry in unpack(Entry, digest.entries) if entry.factory_id not in excluded
     }
     for entry in theirs.values():
-        member, version = table.by_id(entry.factory_id), (entry.epoch, entry.version)
+        member = table.by_id(entry.factory_id)
+        version = (entry.epoch, entry.version)
         if member is None or ((member.epoch, member.version) < version and not member.itself):
             missing.append(entry)
         elif (member.epoch, member.version) > version:
             to_send.append((member, entry.version if entry.epoch == member.epoch else 0))
-    count, covered = 8 * len(digest.buckets), int.from_bytes(digest.buckets, "little")
+    count = 8 * len(digest.buckets)
+    covered = int.from_bytes(digest.buckets, "little")
     for bucket in range(count):
         if covered >> bucket & 1:
             here = table.in_bucket(bucket, count)
@@ -150,7 +153,9 @@ class Pulls:
 
     def wake(self) -> None:
         """Ask for the rows that are still missing."""
-        gaps, self._gaps, self.next_at = self._gaps, {}, math.inf
+        gaps = self._gaps
+        self._gaps = {}
+        self.next_at = math.inf
         factories = self._core.table.factories
         for name, source in gaps.items():
             if name in factories and source in factories and factories[name].version < factories[name].latest:
@@ -198,12 +203,14 @@ class AntiEntropy:
         core = self._core
         self._pulls.retry()
         self.next_at = core.now + core.rng.uniform(*constants.SYNC_SECONDS)
-        partner, self._next_partner = self._next_partner or self._choose_partner(), None
+        partner = self._next_partner or self._choose_partner()
+        self._next_partner = None
         if partner is None or partner.link is None:
             return
         self._missing.clear()
         self._pulled = 0
-        self._partner, self._sent_at = partner, core.now
+        self._partner = partner
+        self._sent_at = core.now
         hashes = core.table.bucket_hashes(constants.bucket_count(len(core.table.factories)))
         asked = ids_to_ask_about(core, self._membership.late)
         core.send(Type.SYNC, Sync(pack_hashes(hashes), asked), addresses_of([partner]))

@@ -200,7 +200,8 @@ class Broadcaster:
         now = self._core.now
         if self.next_at() > now:
             return
-        copies, self._waiting_copies = self._waiting_copies, {}
+        copies = self._waiting_copies
+        self._waiting_copies = {}
         for row in copies.values():
             self._write_target(row)
         if self._announce_at > now >= self._measured_at + MEASURED_SECONDS and self._waiting_row is not None:
@@ -240,7 +241,8 @@ class Broadcaster:
             core.send(Type.ROWS, Rows([origin]), addresses_of(chosen), urgent=True)
 
     def _announce(self, kind: Type) -> None:
-        core, now = self._core, self._core.now
+        core = self._core
+        now = self._core.now
         to = addresses_of(core.reachable())
         for page in self._pages() if to else ():
             padding = bytes(0 if page.rows or page.factory else constants.BEAT_PADDING_BYTES)
@@ -249,14 +251,18 @@ class Broadcaster:
             core.send(kind, message, to, urgent=self._urgent)
         news = (name for name, version in core.me.versions.items() if version > self._announced)
         core.table.announced.update((name, core.me.targets[name]) for name in news)
-        self._announced_before, self._announced, self._urgent = self._announced, core.me.version, False
-        self._announced_at, self._announce_at = now, math.inf
+        self._announced_before = self._announced
+        self._announced = core.me.version
+        self._urgent = False
+        self._announced_at = now
+        self._announce_at = math.inf
         jitter = core.rng.uniform(1 - constants.JITTER, 1 + constants.JITTER)
         self._heartbeat_at = now + core.table.heartbeat.seconds * jitter
 
     def _pages(self) -> Iterator[replication.Page]:
         """Return the rows to announce; urgent ones with those of the last announcement if all fit."""
-        core, room = self._core, replication.PAGE_BYTES
+        core = self._core
+        room = replication.PAGE_BYTES
         if self._urgent and core.now - self._announced_at < constants.REPEAT_SECONDS:
             pages = list(replication.pages(core.me, self._announced_before, core.now, room))
             if len(pages) == 1:

@@ -112,7 +112,8 @@ def without_ages(wire: WireTarget) -> WireTarget:
 
 def window_to_wire(window: BackoffWindow, now: float) -> WireWindow:
     """Convert a window for the wire."""
-    age, length = to_age(window.opened_at, now), clamp(round(window.length_seconds * 10))
+    age = to_age(window.opened_at, now)
+    length = clamp(round(window.length_seconds * 10))
     return WireWindow(clamp(window.number), window.opener, age, length, clamp(window.streak), window.open)
 
 
@@ -137,13 +138,15 @@ def _hold_from_wire(wire: WireHold | None, now: float) -> Hold:
 
 def _use_to_wire(use: PastUse, now: float) -> WireUse:
     most = constants.USE_MAX
-    had, correction = clamp(round(use.had * 1e6), most), max(-most, min(most, round(use.correction * 1e6)))
+    had = clamp(round(use.had * 1e6), most)
+    correction = max(-most, min(most, round(use.correction * 1e6)))
     half_life = max(1, clamp(round(use.half_life_seconds * 10)))
     return WireUse(had, correction, to_age(use.at, now), half_life, use.has_factor)
 
 
 def _use_from_wire(wire: WireUse, now: float) -> PastUse:
-    had, correction = wire.had_millionths / 1e6, wire.correction_millionths / 1e6
+    had = wire.had_millionths / 1e6
+    correction = wire.correction_millionths / 1e6
     return PastUse(had, correction, from_age(wire.age, now), wire.half_life / 10, wire.has_factor)
 
 

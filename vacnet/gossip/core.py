@@ -139,7 +139,8 @@ class TokenBucket:
     def take(self, now: float, wanted: int = 1) -> int:
         """Take up to `wanted` tokens and return how many there were."""
         refill = max(0.0, now - self.filled_at) * self.per_second
-        self._tokens, self.filled_at = min(self._burst, self._tokens + refill), now
+        self._tokens = min(self._burst, self._tokens + refill)
+        self.filled_at = now
         allowed = min(wanted, int(self._tokens))
         self._tokens -= allowed
         return allowed
@@ -191,7 +192,8 @@ class Outbox:
 
     def drain(self) -> list[Datagram | EpochRaised]:
         """Return what has become ready to send since the last call, in order."""
-        ready, self._ready = self._ready, []
+        ready = self._ready
+        self._ready = []
         return ready
 
     def next_at(self) -> float:
@@ -264,7 +266,8 @@ class Core:
 
     def take_events(self) -> list[GossipEvent]:
         """Return the agent's events since the last call."""
-        events, self._events = self._events, []
+        events = self._events
+        self._events = []
         return events
 
     @property

@@ -102,7 +102,8 @@ def _valid_link(member: Member | None, header: Header, address: Address) -> Link
 
 def _check_unvalidated(datagram: ReceivedDatagram) -> None:
     """Accept greetings and queries from a sender that is not validated, and reject anything else."""
-    header, member = datagram.header, datagram.member
+    header = datagram.header
+    member = datagram.member
     if header.epoch > constants.EPOCH_MAX:
         raise Rejected(Reject.EPOCH)
     if header.type in GREETINGS:
@@ -199,7 +200,8 @@ class UnknownKeySenders:
             constants.make_room(self._senders, constants.SENDERS_MAX)
             sender = self._senders[address] = _Sender(reason, now, now)
         if sender.reason is not reason:
-            sender.reason, sender.warned_at = reason, -math.inf
+            sender.reason = reason
+            sender.warned_at = -math.inf
         sender.last_at = now
         sender.count += 1
         is_serious = now - sender.since >= constants.SENDER_PATIENCE_SECONDS or address in self._core.seeds

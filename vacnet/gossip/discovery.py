@@ -64,7 +64,9 @@ class SeedAddresses:
         """Stop greeting an address, because this factory has answered there."""
         self.add(address, now)
         if (seed := self._seeds.get(address)) is not None:
-            seed.answered_by, seed.due_at, seed.tries = factory_id, math.inf, 0
+            seed.answered_by = factory_id
+            seed.due_at = math.inf
+            seed.tries = 0
 
     def retry(self, factory_ids: AbstractSet[bytes], now: float) -> None:
         """Greet again at the addresses where these factories have answered."""
@@ -92,7 +94,8 @@ class SeedAddresses:
 
     def take_given_up(self) -> list[Address]:
         """Return the addresses dropped since the last call, because nobody answered there for a day."""
-        given_up, self._given_up = self._given_up, []
+        given_up = self._given_up
+        self._given_up = []
         return given_up
 
     def unanswered_peers(self) -> list[Address]:
@@ -103,7 +106,10 @@ class SeedAddresses:
         return address in self._seeds
 
     def _restart(self, seed: _Seed, now: float) -> None:
-        seed.answered_by, seed.due_at, seed.since, seed.tries = None, now, now, 0
+        seed.answered_by = None
+        seed.due_at = now
+        seed.since = now
+        seed.tries = 0
         self.next_at = min(self.next_at, now)
 
 

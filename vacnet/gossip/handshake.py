@@ -113,7 +113,8 @@ class Handshake:
 
     def on_welcome(self, datagram: ReceivedDatagram, welcome: Welcome) -> None:
         """Link a sender that echoes our nonce, and echo its own nonce."""
-        core, member = self._core, datagram.member
+        core = self._core
+        member = datagram.member
         _check_name(datagram, welcome.name)
         if (sent := core.validation.redeem(welcome.echo, core.now)) is None:
             raise Rejected(Reject.ECHO)
@@ -138,7 +139,8 @@ class Handshake:
         """
         if common_version(greeting.version_min, greeting.version_max) is not None:
             return True
-        core, address = self._core, datagram.address
+        core = self._core
+        address = datagram.address
         if core.now - self._mismatches.get(address, -math.inf) >= constants.SENDER_WARNING_SECONDS:
             constants.make_room(self._mismatches, constants.SENDERS_MAX)
             self._mismatches[address] = core.now
@@ -152,7 +154,8 @@ class Handshake:
 
     def _introduce_rivals(self, datagram: ReceivedDatagram, welcome: Welcome) -> None:
         """Tell two incarnations with one name about each other, if the known one is alive as well."""
-        core, member = self._core, datagram.member
+        core = self._core
+        member = datagram.member
         self.challenge(datagram, welcome.instance)
         if member is None or member.address is None or member.liveness(core.now) is not Liveness.LIVE:
             return
@@ -162,7 +165,8 @@ class Handshake:
             self.greet(member.address, rival=rival)
 
     def _link(self, datagram: ReceivedDatagram, welcome: Welcome, sent: SentNonce) -> None:
-        core, before = self._core, datagram.member
+        core = self._core
+        before = datagram.member
         self._greet_rival(welcome.rival)
         for seed in welcome.members:
             address = canonical_address(seed.ip, seed.port)
@@ -192,7 +196,8 @@ class Handshake:
 
     def _some_members(self, room: int) -> list[WireMember]:
         """Return a few random live members that fit into `room` bytes, without reading the whole table."""
-        core, factories = self._core, self._core.table.factories
+        core = self._core
+        factories = self._core.table.factories
         names = core.rng.sample(list(factories), min(len(factories), 2 * constants.MEMBERS_MAX))
         members = [factories[name] for name in names]
         live = [
@@ -212,7 +217,8 @@ class Handshake:
 
     def _find_rival(self, datagram: ReceivedDatagram, instance: bytes) -> Rival | None:
         """Return another known incarnation with the sender's name, unless its epoch is lower."""
-        member, header = datagram.member, datagram.header
+        member = datagram.member
+        header = datagram.header
         if member is None or member.itself or header.epoch > member.epoch:
             return None
         linked = member.link.instance if member.link else b""
@@ -265,7 +271,8 @@ class NameConflictDetector:
 
     def note_rival(self, rival: Rival | None) -> list[Address]:
         """Note a rival that a linked factory reported; return the addresses to greet."""
-        core, me = self._core, self._core.me
+        core = self._core
+        me = self._core.me
         if rival is None or rival.epoch >= constants.EPOCH_MAX:
             return []
         if rival.epoch <= me.epoch and rival.instance in {b"", me.row.instance}:
@@ -319,7 +326,8 @@ class NameConflictDetector:
 
     def _reset(self) -> None:
         self._asked.clear()
-        self._epoch, self._is_heard = 0, False
+        self._epoch = 0
+        self._is_heard = False
         self.next_at = math.inf
 
     def _report(self, message: str) -> None:

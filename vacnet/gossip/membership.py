@@ -88,7 +88,8 @@ class Membership:
         Returns:
             None if the report is of an earlier incarnation or the table is full.
         """
-        core, member = self._core, self._core.table.factories.get(origin.name)
+        core = self._core
+        member = self._core.table.factories.get(origin.name)
         if member is None:
             member = self._add(origin.name, origin.epoch, self._heard_at(origin.age))
         if member is None or origin.epoch < member.epoch:
@@ -110,7 +111,8 @@ class Membership:
         self._begin_incarnation(member, header.epoch)
         is_new = member.link is None
         link = member.link = member.link or Link(header.sequence)
-        member.counter, member.heard_at = max(member.counter, header.sequence), core.now
+        member.counter = max(member.counter, header.sequence)
+        member.heard_at = core.now
         link.add_source(source)
         link.add_source(at)
         advertised = parse_ip_address(member.row.advertise)
@@ -141,7 +143,8 @@ class Membership:
         return bool(changes)
 
     def _check_factory_row(self, member: Member) -> None:
-        core, row = self._core, member.row
+        core = self._core
+        row = member.row
         address = parse_ip_address(row.advertise)
         if address is not None and address != member.address:
             core.seeds.add(address, core.now)
@@ -175,7 +178,8 @@ class Membership:
         It gets a last incarnation, which has no targets and left long ago. Syncs spread that like any other,
         also through older releases. If the factory runs again, it takes a higher epoch and is back.
         """
-        now, member = self._core.now, self._core.table.factories.get(name)
+        now = self._core.now
+        member = self._core.table.factories.get(name)
         if member is None or member.is_removed or member.liveness(now) is Liveness.LIVE:
             return
         if member.epoch >= constants.EPOCH_MAX:
@@ -263,14 +267,16 @@ class MetMembers:
 
     def restore(self, members: Iterable[MetMember]) -> None:
         """Greet the factories that were known before this start."""
-        core, self._met = self._core, {member.name: member for member in members}
+        core = self._core
+        self._met = {member.name: member for member in members}
         for member in self._met.values():
             if member.name not in core.config.exclude and member.name != core.me.name:
                 core.seeds.add(member.address, core.now)
 
     def take_unsaved(self) -> tuple[MetMember, ...] | None:
         """Return all members if they have changed since the last call, otherwise None."""
-        is_saved, self._is_saved = self._is_saved, True
+        is_saved = self._is_saved
+        self._is_saved = True
         return None if is_saved else tuple(self._met.values())
 
     def handle(self, event: GossipEvent) -> None:
@@ -278,7 +284,8 @@ class MetMembers:
             case AddressValidated(name, address) if self._met.get(name) != MetMember(name, address):
                 self._met.pop(name, None)  # the newest goes last
                 members = [*self._met.values(), MetMember(name, address)][-constants.SAVED_MEMBERS_MAX :]
-                self._met, self._is_saved = {member.name: member for member in members}, False
+                self._met = {member.name: member for member in members}
+                self._is_saved = False
             case FactoryForgotten(name):
                 self._forget(name)
             case AddressGivenUp(address):

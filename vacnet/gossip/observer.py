@@ -167,7 +167,8 @@ class TableReader:
 
     def _pull(self) -> bool:
         """Ask for the rows of a few factories; return False if that is not possible or needed now."""
-        now, on_their_way = self._core.now, {one for pull in self._pulls for one in pull.factory_ids}
+        now = self._core.now
+        on_their_way = {one for pull in self._pulls for one in pull.factory_ids}
         wanted = tuple(one for one in self._missing if one not in on_their_way)[:FACTORIES_PER_PULL]
         if not wanted or len(self._pulls) >= PULLS_MAX or not self._limit.take(now):
             return False
@@ -200,7 +201,8 @@ class Observer:
         self._session = ObserverSession(key)
         self._validation = AddressValidation(rng)
         self._peers = tuple(peers)
-        self._greet_at, self._pause = now, GREET_SECONDS[0]
+        self._greet_at = now
+        self._pause = GREET_SECONDS[0]
         self._out: list[Datagram] = []
         self._heard_at = now
         self.responder: Responder | None = None
@@ -245,7 +247,8 @@ class Observer:
         self._core.now = now
         if self.responder is not None and now - self._heard_at > SILENCE_SECONDS:
             self.responder = None
-            self._greet_at, self._pause = now, GREET_SECONDS[0]
+            self._greet_at = now
+            self._pause = GREET_SECONDS[0]
         if self.responder is not None:
             self._reader.wake()
         elif self._greet_at <= now:
@@ -263,7 +266,8 @@ class Observer:
 
     def drain(self) -> list[Datagram]:
         """Return the datagrams to send since the last call."""
-        out, self._out = self._out, []
+        out = self._out
+        self._out = []
         return out
 
     def events(self) -> list[GossipEvent]:
@@ -334,7 +338,8 @@ class QueryClient:
 
     def drain(self) -> list[Datagram]:
         """Return the datagrams to send since the last call."""
-        out, self._out = self._out, []
+        out = self._out
+        self._out = []
         return out
 
     def is_echoed_in(self, body: bytes) -> bool:

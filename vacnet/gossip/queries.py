@@ -101,7 +101,9 @@ class QueryHandler:
     def on_query(self, datagram: ReceivedDatagram, query: Query) -> None:
         """Pass a query to the agent."""
         self._check_rate(datagram)
-        address, key_id, room = datagram.address, datagram.key.id, datagram.body_bytes
+        address = datagram.address
+        key_id = datagram.key.id
+        room = datagram.body_bytes
         pending = PendingQuery(address, key_id, query.nonce, query.topic, query.after, room)
         self._core.emit(QueryReceived(pending))
 

@@ -109,9 +109,12 @@ def apply(member: Member, span: Span, now: float) -> Changes:
     member.latest = max(member.latest, span.latest)
     if span.start > member.version:
         return changes
-    versions, changed, receive = member.versions, changes.rows, member.targets.receive
+    versions = member.versions
+    changed = changes.rows
+    receive = member.targets.receive
     for row in span.rows:
-        target, version = row.target, row.version
+        target = row.target
+        version = row.version
         before = versions.get(target, 0)
         if version > before and (before or _make_room(member, target)):
             received = ReceivedRow(row, now)
@@ -196,12 +199,14 @@ def pages(member: Member, start: int, now: float, room: int) -> Iterator[Page]:
     Pages are limited by bytes rather than rows, because a datagram holds six long rows or twenty short ones.
     They are created one at a time, because often only the first is used.
     """
-    page, used = Page(start, start, member.version), 0
+    page = Page(start, start, member.version)
+    used = 0
     for row in _rows_after(member, start, now):
         size = len(encode(row))
         if used and used + size > room:
             yield page
-            page, used = Page(page.end, page.end, member.version), 0
+            page = Page(page.end, page.end, member.version)
+            used = 0
         page.end = row.version
         if isinstance(row, WireFactory):
             page.factory = row
@@ -254,7 +259,8 @@ def batches(origins: Iterable[Origin]) -> Iterator[list[Origin]]:
         size = len(encode(origin))
         if batch and used + size > PAGE_BYTES:
             yield batch
-            batch, used = [], 0
+            batch = []
+            used = 0
         batch.append(origin)
         used += size
     if batch:

@@ -106,7 +106,8 @@ class TargetRows(UserDict[str, TargetRow]):
 
     def receive(self, target: str, row: ReceivedRow) -> ReceivedRow | TargetRow | None:
         """Store a received row and return the one it replaces."""
-        before, self.data[target] = self.data.get(target), row
+        before = self.data.get(target)
+        self.data[target] = row
         return before
 
     def to_wire(self, target: str, version: int, now: float) -> WireTarget:
@@ -179,8 +180,10 @@ class Member(msgspec.Struct, eq=False):
 
     def advance(self, epoch: int, version: int) -> None:
         """Note that all rows of this epoch up to `version` have arrived, and update the bucket's hash."""
-        self.epoch, self.version = epoch, version
-        before, self.fingerprint = self.fingerprint, _fingerprint(self.factory_id, epoch, version)
+        self.epoch = epoch
+        self.version = version
+        before = self.fingerprint
+        self.fingerprint = _fingerprint(self.factory_id, epoch, version)
         self.buckets[self.factory_id[0] % len(self.buckets)] ^= before ^ self.fingerprint
 
     def silence(self, now: float) -> float:

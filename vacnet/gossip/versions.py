@@ -17,7 +17,8 @@ def common_version(lowest: int, highest: int) -> int | None:
 def mismatch_message(lowest: int, highest: int) -> str:
     """Explain why a factory that supports only these versions cannot join, and what to update."""
     older = "this host" if lowest > VERSION_MAX else "the other host"
-    theirs, ours = _versions(lowest, highest), _versions(VERSION_MIN, VERSION_MAX)
+    theirs = _versions(lowest, highest)
+    ours = _versions(VERSION_MIN, VERSION_MAX)
     return (
         f"the peer speaks {theirs} of the gossip protocol, but this factory speaks only {ours}; upgrade "
         f"vacnet on {older}"

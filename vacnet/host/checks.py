@@ -83,7 +83,9 @@ def check_secret(path: Path) -> Problem | None:
         reachable = all(folder.stat().st_mode & stat.S_IXOTH for folder in real.parents)
     except OSError:
         return None
-    file, mode, user = quote(str(path)), stat.S_IMODE(status.st_mode), os.geteuid()
+    file = quote(str(path))
+    mode = stat.S_IMODE(status.st_mode)
+    user = os.geteuid()
     remedy = f"run `chmod 600 {file}`"
     if user not in {0, status.st_uid}:  # with chmod alone, the factory could no longer read the file
         remedy = f"run `chown {user} {file} && chmod 600 {file}` as root"

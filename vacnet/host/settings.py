@@ -271,7 +271,8 @@ def parse_saved(saved: Sequence[tuple[str, bytes]], places: Places) -> Settings 
 
 def waits_for_restart(running: Settings, edited: Settings) -> Iterator[Problem]:
     """Yield a warning for each change that takes effect only when the factory is restarted."""
-    state, name = running.state_directory, running.factory.name
+    state = running.state_directory
+    name = running.factory.name
     for key in waiting_for_restart(running, edited):
         if key == "state_directory":
             yield Problem(

@@ -87,7 +87,9 @@ def read_ownership(
         return _inside(config, value)
 
     credentials: list[object] = [*_x509_files(config)]
-    own, shared, more = set(own_folders), set[str](), config / "conf.d"
+    own = set(own_folders)
+    shared = set[str]()
+    more = config / "conf.d"
     # A file that is disabled, such as NAME.local.toml.off, still says what is this host's own.
     for path in (config / "vacnet.toml", *more.glob("*.toml"), *more.glob("*.local.toml?*")):
         settings = _read_toml(path)

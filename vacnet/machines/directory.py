@@ -82,10 +82,12 @@ def write_token(spec: Spec, token: bytes) -> None:
     folder = spec.directory / CREDENTIALS
     if not is_dir(folder) or read_small(folder, TOKEN, len(token) + 1) == token:
         return
-    file, template = folder / TOKEN, spec.directory / JOBOUTPUTS
+    file = folder / TOKEN
+    template = spec.directory / JOBOUTPUTS
     mode = READABLE if spec.target.machine_model is Model.DOCKER else _SECRET
     if exists(file):  # its driver has given it to the machine's user
-        template, mode = file, stat.S_IMODE(file.lstat().st_mode)
+        template = file
+        mode = stat.S_IMODE(file.lstat().st_mode)
     found = template.lstat()
     write_atomically(file, token, mode, owner=(found.st_uid, found.st_gid))
 
@@ -142,9 +144,11 @@ def remove(directory: Path) -> None:
 
 def _empty(folder: int, top: int, nested: int = 0) -> None:
     """Remove everything in a folder. A `PermissionError` is raised only after the rest has been removed."""
-    removed, denied = True, None
+    removed = True
+    denied = None
     while removed:  # some file systems skip entries while others are being removed
-        removed, denied = False, None
+        removed = False
+        denied = None
         with os.scandir(folder) as entries:
             for entry in entries:
                 try:
@@ -208,7 +212,8 @@ def _make_directory(directory: Path, mode: int) -> None:
 def _write_features(directory: Path, values: Mapping[str, str], keys: Iterable[str]) -> None:
     """Write new files directly, which is twice as fast: they have no readers yet."""
     for key in keys:
-        path, data = f"{directory}/{key}", values[key].encode()
+        path = f"{directory}/{key}"
+        data = values[key].encode()
         try:
             new = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, READABLE)
         except FileExistsError:
@@ -328,7 +333,8 @@ def shows_proof(spec: Spec) -> bool:
     `job_started` always does. The heartbeat file does so only if the target's `proof` setting says so,
     because many payloads update it while they are still waiting for work. The agent handles proof by age.
     """
-    target, names = spec.target, [JOB_STARTED]
+    target = spec.target
+    names = [JOB_STARTED]
     if target.proof is Proof.HEARTBEAT and target.heartbeat_file:
         names.append(target.heartbeat_file)
     return any(modified_ns(spec.directory / JOBOUTPUTS, name) is not None for name in names)

@@ -156,7 +156,8 @@ def possible_files(target: Target, name: str) -> list[Path]:
 
 def load_file(target: Target, name: str) -> tuple[Path, bytes]:
     """Return the path and contents of an environment file, or raise `UnavailableError`. May block."""
-    subject, paths = f"{target.name}'s environment_file", possible_files(target, name)
+    subject = f"{target.name}'s environment_file"
+    paths = possible_files(target, name)
     try:
         path = next(filter(is_file, paths), None)
         if path is None:

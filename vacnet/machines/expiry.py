@@ -61,7 +61,8 @@ class Expiry:
         With `may_miss_machines`, a machine without a row may still be running on an engine that does not
         respond, so directories without a row are kept.
         """
-        record, machines = self._context.record, self._context.machines_directory
+        record = self._context.record
+        machines = self._context.machines_directory
         wall = self._context.clock.wall()
         due = _find_due(machines, frozenset(unfinished()), wall)
         while batch := await asyncio.to_thread(lambda: list(islice(due, BATCH_MAX))):
@@ -82,7 +83,8 @@ class Expiry:
         """
         if not is_disk_low():
             return
-        context, removed = self._context, 0
+        context = self._context
+        removed = 0
         before = context.clock.wall() - RECENT_SECONDS
         found = _find_early(context.machines_directory, frozenset(unfinished), before)
         homes = [Path(path) for _, path in await asyncio.to_thread(nsmallest, EARLY_MAX, found)]

@@ -71,10 +71,12 @@ class HealthChecks:
 
     def follow(self, targets: Mapping[str, Target]) -> None:
         """Begin and end checks as machines and `targets` have changed. Call this every few seconds."""
-        before, self._checks = self._checks, {}
+        before = self._checks
+        self._checks = {}
         for worker in self._workers:
             machine = worker.machine
-            target, check = targets.get(machine.spec.target.name), before.get(machine.spec.id)
+            target = targets.get(machine.spec.target.name)
+            check = before.get(machine.spec.id)
             if not _is_serving(machine):
                 if machine.health.verdict is not WorkerHealth.UNHEALTHY:  # that may be why it leaves
                     machine.health = Health()
@@ -95,7 +97,8 @@ class HealthChecks:
             self._withdraw(machine, check)
             check = _Check(target)
             machine.health = Health(WorkerHealth.STARTING if self._is_starting(machine, check) else None)
-        check.target, self._checks[machine.spec.id] = target, check
+        check.target = target
+        self._checks[machine.spec.id] = check
         self._tasks.start(machine.spec.id, partial(self._repeat, worker, check))
 
     def _withdraw(self, machine: Machine, check: _Check | None) -> None:
@@ -108,11 +111,13 @@ class HealthChecks:
         return check.is_healthy is None and age < check.target.fizzle_seconds
 
     async def _repeat(self, worker: MachineWorker, check: _Check) -> None:
-        machine, is_unknown = worker.machine, False
+        machine = worker.machine
+        is_unknown = False
         # After a restart or an edit, all workers would otherwise be checked at the same moments.
         await asyncio.sleep(random.uniform(0, _pause(check.target, is_starting=True)))
         while isinstance(driver := worker.steps.driver, RunsChecks) and _is_serving(machine):
-            is_starting, seconds = self._is_starting(machine, check), _timeout(check.target)
+            is_starting = self._is_starting(machine, check)
+            seconds = _timeout(check.target)
             command = [word.replace("$$", "$") for word in check.target.worker_health_command]
             try:
                 result = await driver.run_check(machine.spec.id, command, seconds)
@@ -153,7 +158,8 @@ class HealthChecks:
     # --- the image's HEALTHCHECK --------------------------------------------------------------
 
     def _follow_image(self, machine: Machine) -> None:
-        before, reported = machine.health, machine.image_check
+        before = machine.health
+        reported = machine.image_check
         if reported is None:
             machine.health = Health()
             return
@@ -170,7 +176,8 @@ class HealthChecks:
     def image_problems(self) -> Iterator[TargetProblem]:
         """Yield the warnings about images' checks. One that has never passed is probably a web server's."""
         for worker in self._workers:
-            machine, target = worker.machine, worker.machine.spec.target.name
+            machine = worker.machine
+            target = worker.machine.spec.target.name
             has_failed = machine.health.by_image and machine.health.verdict is WorkerHealth.UNHEALTHY
             if has_failed and target in self._passed and _is_serving(machine):
                 yield TargetProblem(

@@ -69,7 +69,8 @@ class Kills:
             self._saved.counted.pop(machine.spec.id, None)
 
     def _note_signal(self, machine: Machine) -> None:
-        spec, sent = machine.spec, machine.stop_signal
+        spec = machine.spec
+        sent = machine.stop_signal
         if sent is None or sent == self._signals.get(spec.id):
             return
         if sent.reaction is Reaction.HANDLED:
@@ -84,7 +85,8 @@ class Kills:
             self._save()
 
     def _note_memory(self, machine: Machine) -> None:
-        spec, status = machine.spec, machine.final_status
+        spec = machine.spec
+        status = machine.final_status
         count = max(machine.meter.oom_kills, int(status is not None and status.out_of_memory))
         if (new := count - self._saved.counted.get(spec.id, 0)) > 0:
             problem = _memory_problem(machine)
@@ -137,7 +139,8 @@ def _signal_problem(target: str, sent: StopSignal) -> TargetProblem:
 
 
 def _memory_problem(machine: Machine) -> TargetProblem:
-    target, limit = machine.spec.target.name, size(machine.spec.memory_bytes)
+    target = machine.spec.target.name
+    limit = size(machine.spec.memory_bytes)
     if machine.meter.is_below_limit:
         text = f"processes of {target} were killed below their limit of {limit}: the host ran out of memory"
         remedy = "run fewer machines on this host, or stop other programs that use its memory"

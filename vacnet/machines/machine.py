@@ -80,7 +80,8 @@ class Heartbeat(msgspec.Struct):
         self.checked_at = now
         self.silent_seconds += min(max(elapsed, 0.0), CHECK_GAP_SECONDS_MAX)
         if stamp != self.stamp:
-            self.stamp, self.silent_seconds = stamp, 0.0
+            self.stamp = stamp
+            self.silent_seconds = 0.0
 
     def missed(self, target: Target, started_at: float, factory_started_at: float, now: float) -> str:
         """Return `NOT_CREATED`, `NOT_UPDATED`, or an empty text if the heartbeat is fine.
@@ -236,7 +237,8 @@ class Machine(msgspec.Struct, kw_only=True):
 
     def lacks_handler(self, now: float) -> bool:
         """Whether a long-running worker had no handler for its stop signal, although it had time to start."""
-        target, sent = self.spec.target, self.stop_signal
+        target = self.spec.target
+        sent = self.stop_signal
         if (
             not target.is_long_running
             or sent is None
@@ -285,7 +287,8 @@ class Machine(msgspec.Struct, kw_only=True):
                 self.reference = self.reference or event.status.reference
                 self.set_started(event.status.began_wall, now)
             case Event.OVER if event.status is not None:
-                self.final_status, self.stop_signal = event.status, event.status.stop_signal
+                self.final_status = event.status
+                self.stop_signal = event.status.stop_signal
                 if event.status.began:
                     self.set_started(event.status.began_wall, now)
                 self.meter.sample(event.status.usage, now.boot)

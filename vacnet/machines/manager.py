@@ -144,7 +144,8 @@ class MachineManager:
         happened to each in the meantime is reported once `run` is called. If an engine does not respond, its
         machines keep their state; those that are missing from the record are adopted when it responds.
         """
-        record, context = self._context.record, self._context
+        record = self._context.record
+        context = self._context
         now = context.now()
         self._workers.begin_after(await record.newest_id())
         if any(one.driver.remote for one in self._reconcilers):
@@ -398,21 +399,27 @@ class MachineManager:
 
     async def _ended_in_newest_windows(self) -> list[RestoredMachine]:
         """Machines that ended in the newest window of their target, for the agent to count."""
-        record, now = self._context.record, self._context.now()
-        windows, untried = await record.windows(now.boot), initial_window(now.boot)
+        record = self._context.record
+        now = self._context.now()
+        windows = await record.windows(now.boot)
+        untried = initial_window(now.boot)
         rows = [
             row
             for target in await record.targets()
             for row in await record.machines_in_window(target, *windows.get(target, untried).identity)
         ]
-        machines, host = self._context.machines_directory, self._context.host
+        machines = self._context.machines_directory
+        host = self._context.host
         return [describe_ended(row, machines / row.id, host, now) for row in rows]
 
     def _new_spec(self, effect: StartMachine) -> tuple[Spec, Problem | None]:
         """Build the spec of a new machine. There is a problem if no valid name can be made for it."""
-        host, now, target = self._context.host, self._context.now(), effect.target
+        host = self._context.host
+        now = self._context.now()
+        target = effect.target
         machine_id = self._workers.new_id(int(now.wall), target.name)
-        name, problem = "", None
+        name = ""
+        problem = None
         try:
             name = machine_name(host.machine_name_pattern, host.host, host.domain, machine_id.number)
         except ProblemError as error:
@@ -444,7 +451,8 @@ class MachineManager:
 
     def _choose_cpus(self, wanted: int) -> tuple[int, ...]:
         """Choose CPUs for a machine. Those of an ended one are free at once, unless it has an epilog."""
-        context, host = self._context, self._context.host
+        context = self._context
+        host = self._context.host
         specs = (
             one.spec for one in self.unfinished() if one.ended_at is None or context.has_epilog(one.spec)
         )

@@ -154,7 +154,8 @@ class MachineMetadata(msgspec.Struct, frozen=True):
 
         Machines without a network cannot use these URLs, so they get the features themselves.
         """
-        spec, places = self.client.spec, dict[str, object]()
+        spec = self.client.spec
+        places = dict[str, object]()
         if not self.has_network:
             for folder in (MACHINEFEATURES, JOBFEATURES):
                 values = ((key, self.feature(folder, key)) for key in self.feature_keys(folder))
@@ -221,7 +222,8 @@ def ec2_meta_data(machine: MachineMetadata, path: str) -> Response:
 
 
 def _ec2_tree(machine: MachineMetadata) -> Tree:
-    client, key = machine.client, machine.site().public_key
+    client = machine.client
+    key = machine.site().public_key
     spec = client.spec
     leaves = {
         "ami-id": spec.uuid,
@@ -256,7 +258,8 @@ OPENSTACK_FILES = (
 
 def openstack_meta_data(machine: MachineMetadata) -> Response:
     """Build the instance's description, which includes `MachineMetadata.meta`."""
-    spec, key = machine.client.spec, machine.site().public_key
+    spec = machine.client.spec
+    key = machine.site().public_key
     return as_json(
         {
             "uuid": spec.uuid,
@@ -306,7 +309,8 @@ def _yaml(value: object) -> Response:
 
 
 def _nocloud_meta_data(machine: MachineMetadata) -> Response:
-    spec, key = machine.client.spec, machine.site().public_key
+    spec = machine.client.spec
+    key = machine.site().public_key
     return _yaml(
         {
             "instance-id": spec.uuid,

@@ -75,7 +75,8 @@ class SessionTokens:
             raw = base64.urlsafe_b64decode(token.encode("ascii"))
         except ValueError:
             return False
-        end, signature = raw[: _END.size], raw[_END.size :]
+        end = raw[: _END.size]
+        signature = raw[_END.size :]
         if len(end) < _END.size or not hmac.compare_digest(signature, self._sign(end, machine_id)):
             return False
         return bool(now < _END.unpack(end)[0])

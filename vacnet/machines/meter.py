@@ -29,7 +29,8 @@ class Meter(msgspec.Struct):
         self.memory_bytes = usage.memory_bytes or None
         self.memory_peak_bytes = max(self.memory_peak_bytes, usage.memory_bytes)
         if usage.oom_kills > self.oom_kills:
-            self.oom_kills, self.is_below_limit = usage.oom_kills, usage.is_below_limit
+            self.oom_kills = usage.oom_kills
+            self.is_below_limit = usage.is_below_limit
         if usage.cpu_seconds < self.cpu_seconds or usage == Usage():
             return
         self.cpu_seconds = usage.cpu_seconds
@@ -48,5 +49,6 @@ class Meter(msgspec.Struct):
         """The same for the last `RECENT_SECONDS`; None until there are two measurements."""
         if len(self._samples) < 2:  # noqa: PLR2004 (a span has two ends)
             return None
-        (first, cpu_first), (last, cpu_last) = self._samples[0], self._samples[-1]
+        first, cpu_first = self._samples[0]
+        last, cpu_last = self._samples[-1]
         return (cpu_last - cpu_first) / max(last - first, 1e-9) / processors

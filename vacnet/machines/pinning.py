@@ -82,12 +82,14 @@ def offered(cpus: Sequence[Cpu], processors: int, factory: str) -> list[Cpu]:
 
 def choose(cpus: Sequence[Cpu], wanted: int, used: Iterable[int]) -> tuple[int, ...]:
     """Return the numbers of the `wanted` least used CPUs, or of all if there are no more."""
-    machines, chosen = Counter(used), set[Cpu]()
+    machines = Counter(used)
+    chosen = set[Cpu]()
     while len(chosen) < min(wanted, len(cpus)):
         on_core = Counter[int]()
         for cpu in cpus:
             on_core[cpu.core] += machines[cpu.number]
-        cores, nodes = {cpu.core for cpu in chosen}, {cpu.node for cpu in chosen}
+        cores = {cpu.core for cpu in chosen}
+        nodes = {cpu.node for cpu in chosen}
         costs = {
             cpu: (machines[cpu.number], on_core[cpu.core], cpu.core not in cores, cpu.node not in nodes)
             for cpu in cpus

@@ -100,7 +100,8 @@ class Reconciler:
             self.may_miss_machines = not getattr(error, "not_installed", False)
             self._end_abandoned_machines()
             for worker in self._workers.on(self.driver):
-                worker.machine.out_of_sight, worker.machine.image_check = self.driver.remote, None
+                worker.machine.out_of_sight = self.driver.remote
+                worker.machine.image_check = None
             return
         self._answered_at = self._context.clock.boottime()
         self._take_over(listed)
@@ -144,7 +145,8 @@ class Reconciler:
         for machine_id in listed:
             worker = self._workers.by_id(machine_id)
             if worker is not None and worker.steps.driver.leftovers and not self.driver.leftovers:
-                worker.steps.driver, worker.steps.poll_soon = self.driver, self.poll_soon
+                worker.steps.driver = self.driver
+                worker.steps.poll_soon = self.poll_soon
 
     async def _adopt(self, status: MachineStatus, serial: int) -> str:
         """Create a worker for an unknown object if it belongs to this factory; return any error."""
@@ -241,7 +243,8 @@ def _machine_without_record(
     status: MachineStatus, driver: Driver, context: MachineContext, state: State
 ) -> Machine | None:
     """Rebuild a machine from `spec.json` in its directory, or else from its labels; None if neither works."""
-    home, now = context.machines_directory / status.machine_id, context.now()
+    home = context.machines_directory / status.machine_id
+    now = context.now()
     spec = directory.read_spec(home)
     if spec is None or spec.id != status.machine_id:
         spec = _spec_from_labels(status, driver, home)
@@ -265,7 +268,8 @@ def _machine_without_record(
 def _spec_from_labels(status: MachineStatus, driver: Driver, home: Path) -> Spec | None:
     """Rebuild a machine's spec, except `deadline_at`, from its labels; None if any is missing or invalid."""
     labels = {key.removeprefix(LABEL_PREFIX): value for key, value in status.labels.items()}
-    machine_id, model = parse_machine_id(status.machine_id), min(driver.models, default=None)
+    machine_id = parse_machine_id(status.machine_id)
+    model = min(driver.models, default=None)
     if machine_id is None or model is None:
         return None
     try:
@@ -320,7 +324,8 @@ async def find_remaining(
     drivers: Iterable[Driver], owner: str, unfinished: Iterable[str]
 ) -> RemainingMachines:
     """Ask every engine what is running, and add the ids in `unfinished`, which are left in any case."""
-    left, away = set(unfinished), dict[Model, str]()
+    left = set(unfinished)
+    away = dict[Model, str]()
     for driver in drivers:
         try:
             async with asyncio.timeout(ANSWER_SECONDS):

@@ -29,7 +29,8 @@ STOPPED_CODE = 100
 
 def build_row(machine: Machine, host: HostIdentity) -> MachineRecord:
     """Build the row of a machine that is about to be created."""
-    spec, target = machine.spec, machine.spec.target
+    spec = machine.spec
+    target = machine.spec.target
     return MachineRecord(
         **_common_fields(spec),
         target=target.name,
@@ -84,7 +85,8 @@ def build_finish(machine: Machine, outcome: Outcome, now: Now) -> Finish:
 
 def restore_machine(row: MachineRecord, directory: Path, host: HostIdentity, now: Now) -> Machine:
     """Rebuild an unfinished machine from its row after a restart of the factory."""
-    same_boot, offset = row.boot_id == host.boot_id, _clock_offset(row, host, now)
+    same_boot = row.boot_id == host.boot_id
+    offset = _clock_offset(row, host, now)
     deadline_at = row.deadline_boot if same_boot else now.at(row.deadline_wall)
     spec = decode_spec(row.spec) or _spec_from_columns(row, host)
     return Machine(
@@ -229,7 +231,8 @@ def _start_for_display(started: float | None, until: float, lived_seconds: float
 
 def machine_state(machine: Machine, now: Now) -> MachineState:
     """Describe an unfinished machine for the control API; `message` says why it stops, or what is wrong."""
-    spec, target = machine.spec, machine.spec.target
+    spec = machine.spec
+    target = machine.spec.target
     lived = 0.0 if machine.started_at is None else max(0.0, now.boot - machine.started_at)
     stop_reason = "" if machine.state is State.RUNNING else machine.stop_reason
     parts = stop_reason, machine.describe_signal(now.boot), describe_kills(machine.meter.oom_kills)

@@ -64,7 +64,8 @@ def _type_for(model: Model) -> str:
 
 
 def _label_problem(spec: Spec, command: str, to_relabel: Path) -> Problem | None:
-    wanted, context = _type_for(spec.target.machine_model), _context(spec.directory)
+    wanted = _type_for(spec.target.machine_model)
+    context = _context(spec.directory)
     if not wanted or not context or context[_TYPE] == wanted:
         return None
     return Problem(

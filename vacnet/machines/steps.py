@@ -107,7 +107,8 @@ class Steps:
 
     async def record_finish(self) -> None:
         """Determine the outcome and record it, with the figures for accounting."""
-        machine, now = self.machine, self.context.now()
+        machine = self.machine
+        now = self.context.now()
         machine.set_ended(now)
         machine.outcome = judge(machine.ending(), machine.policy())
         finish = build_finish(machine, machine.outcome, now)
@@ -139,14 +140,16 @@ class Steps:
 
         The machine's CernVM-FS repositories are confirmed here too, because its job would fail without them.
         """
-        machine, context = self.machine, self.context
+        machine = self.machine
+        context = self.context
         if context.repositories and (names := machine.spec.target.host_repositories):
             await context.repositories.confirm(names)
         machine.user_data, machine.token = await fetch_sources(machine.spec, context.host, context.sources)
 
     async def directory_prepare(self) -> None:
         """Create the machine's directory with all files that the machine reads."""
-        machine, user_data = self.machine, None
+        machine = self.machine
+        user_data = None
         if machine.user_data is not None:  # only now is it known whether the machine has a token
             template, values = machine.user_data
             user_data = substitute(template, replace(values, spec=machine.spec))
@@ -199,7 +202,9 @@ class Steps:
 
     async def engine_start(self) -> None:
         """Check that user_data can be executed, if it has to be, and start the machine."""
-        machine, context, spec = self.machine, self.context, self.machine.spec
+        machine = self.machine
+        context = self.context
+        spec = self.machine.spec
         check_program(spec)
         hardware: dict[str, Any] = {"cpus": spec.cpu_list, "gpus": spec.gpu_list}
         context.log_event(
@@ -224,11 +229,13 @@ class Steps:
         except UnavailableError as error:
             machine.awaits_image = error.problem.code in {PULLING, DOWNLOADING}
             raise
-        machine.started_at, machine.started_wall = context.clock.boottime(), context.clock.wall()
+        machine.started_at = context.clock.boottime()
+        machine.started_wall = context.clock.wall()
 
     async def engine_ask(self) -> None:
         """Have it asked to leave. Unless its room is needed, it has `fizzle_seconds` to set its handler."""
-        spec, started_at = self.machine.spec, self.machine.started_at
+        spec = self.machine.spec
+        started_at = self.machine.started_at
         if started_at is not None and spec.leave and not spec.leave.waiting_target:
             due = b"%d" % math.ceil(started_at + spec.target.fizzle_seconds)
             with suppress(OSError):  # a full disk must not keep workers from leaving
@@ -238,7 +245,8 @@ class Steps:
 
     async def engine_stop(self) -> None:
         """Stop it, then poll the engine for how it ended. Give up before the kill if it is reprieved."""
-        spec, reason = self.machine.spec, self.machine.stop_reason
+        spec = self.machine.spec
+        reason = self.machine.stop_reason
         if self.is_refuted(reason):
             return
         with suppress(OSError):  # the signal must come within the grace period
@@ -311,7 +319,8 @@ class Steps:
 
     async def tell_ended(self) -> None:
         """Report how it ended, unless that was done before."""
-        machine, outcome = self.machine, self.machine.outcome
+        machine = self.machine
+        outcome = self.machine.outcome
         if outcome is None or not machine.newly_ended:
             return
         self.context.log_event(
@@ -330,7 +339,8 @@ class Steps:
 
     async def tell_not_made(self) -> None:
         """Report that it was not created, and when to try again."""
-        machine, reason = self.machine, self.machine.reason
+        machine = self.machine
+        reason = self.machine.reason
         seconds = self.context.count_failure(machine.spec.target.name, machine.created_at)
         self.context.log_event(
             "machine.not-made", machine, warning=True, reason=reason, retry_seconds=seconds

@@ -133,7 +133,8 @@ def check_program(spec: Spec) -> None:
         StartFailedError: it is not a program, but it is a file of this host, and other hosts may have a
         better one.
     """
-    path, target = spec.directory / USER_DATA, spec.target
+    path = spec.directory / USER_DATA
+    target = spec.target
     if not executes_user_data(target) or not exists(path):
         return
     is_shared = target.user_data.startswith(_WEB)

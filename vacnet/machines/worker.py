@@ -159,7 +159,9 @@ class MachineWorker:
     async def _reprieve(self) -> None:
         """Let the machine run on, and repeat the events that had no effect while it was stopping."""
         await self._apply(MachineEvent(kind=Event.REPRIEVED))
-        spec, deadline_at, leave = self.machine.spec, self._announced_deadline, self._announced_leave
+        spec = self.machine.spec
+        deadline_at = self._announced_deadline
+        leave = self._announced_leave
         if (deadline_at, leave) != (spec.deadline_at, spec.leave):
             self.post(MachineEvent(kind=Event.LOWERED, deadline_at=deadline_at, leave=leave))
         if self._firm_reason:
@@ -174,7 +176,8 @@ class MachineWorker:
                 await self.steps.run(step)
                 break
             except Exception as error:  # noqa: BLE001 (`ON_FAILURE` covers every error)
-                follows, reason = ON_FAILURE.get(step, OnFailure.RETRY), str(self._explain(step, error))
+                follows = ON_FAILURE.get(step, OnFailure.RETRY)
+                reason = str(self._explain(step, error))
                 if follows in {OnFailure.NOT_NOW, OnFailure.REFUSED}:
                     not_now = follows is OnFailure.NOT_NOW or isinstance(error, UnavailableError)
                     kind = Event.NOT_NOW if not_now else Event.REFUSED
@@ -205,7 +208,9 @@ class MachineWorker:
 
     def check(self) -> None:
         """Check proof, heartbeat and deadlines. This has to be cheap: it makes only a few `stat` calls."""
-        machine, context, now = self.machine, self._context, self._context.clock.boottime()
+        machine = self.machine
+        context = self._context
+        now = self._context.clock.boottime()
         spec = machine.spec
         has_new_proof = machine.proved_at is None and shows_proof(spec)
         if has_new_proof:
@@ -229,7 +234,9 @@ class MachineWorker:
             self._stop_if_due(now, has_new_proof=has_new_proof)
 
     def _stop_if_due(self, now: float, *, has_new_proof: bool) -> None:
-        machine, context, spec = self.machine, self._context, self.machine.spec
+        machine = self.machine
+        context = self._context
+        spec = self.machine.spec
         if now >= (self._host_deadline_at if spec.target.outlives_deadline else spec.deadline_at):
             self.stop(DEADLINE_REASON)
         if not has_new_proof and machine.is_idle_too_long(context.started_at, now):
@@ -247,7 +254,8 @@ class MachineWorker:
 
     def _lingers(self) -> bool:
         """Whether a reprieved machine is done, and only kept by a process that has outlived the signal."""
-        outputs, grace = self.machine.spec.directory / JOBOUTPUTS, self.machine.spec.target.grace_seconds
+        outputs = self.machine.spec.directory / JOBOUTPUTS
+        grace = self.machine.spec.target.grace_seconds
         proof, message = (modified_ns(outputs, name) for name in (JOB_STARTED, SHUTDOWN_MESSAGE))
         if proof is None or message is None or message < proof:
             return False
@@ -260,7 +268,8 @@ class MachineWorker:
 
     def ask_to_leave(self, request: AskToLeave) -> None:
         """Bring the machine's `shutdowntime` forward, unless it is ending or was asked to leave sooner."""
-        machine, before = self.machine, self._announced_leave
+        machine = self.machine
+        before = self._announced_leave
         is_ending = machine.state is State.STOPPING and machine.stop_reason not in IDLE_REASONS
         if is_ending or machine.state is State.ENDED or (before and before.by_at <= request.leave_by):
             return
@@ -272,7 +281,8 @@ class MachineWorker:
             reason=request.reason,
             by_signal=request.by_signal,
         )
-        self._announced_leave, self._hangs_at_start = leave, request.hangs_at_start
+        self._announced_leave = leave
+        self._hangs_at_start = request.hangs_at_start
         self.post(MachineEvent(kind=Event.LOWERED, deadline_at=self._announced_deadline, leave=leave))
         if leave.by_signal or machine.spec.target.is_long_running:
             self.post(MachineEvent(kind=Event.LEAVE))
@@ -290,7 +300,8 @@ class MachineWorker:
         The new deadline is never closer than `GRACE_SECONDS`, unless the old one already was. A machine with
         a longer grace period is stopped earlier, so that it gets all of it and does not hold up the host.
         """
-        host_at, machine = self._context.host_deadline_at, self.machine
+        host_at = self._context.host_deadline_at
+        machine = self.machine
         if host_at is None:
             return
         host_at -= max(0, machine.spec.target.grace_seconds - GRACE_SECONDS)

@@ -48,7 +48,8 @@ CREATING_FILE = "creating"
 """There until the engine has answered. It goes on creating a container whose client was killed."""
 CREATION_SECONDS = 10.0
 """How long to wait for such a container. It usually takes 0.3 s, but the request may never have been sent."""
-POLL_SECONDS, POLL_SECONDS_MAX = 0.01, 1.0
+POLL_SECONDS = 0.01
+POLL_SECONDS_MAX = 1.0
 _PROGRAM_ERRORS = {
     "exec: .*(not found|no such file)|executable file .*not found": "program.missing",
     "exec: .*(permission denied|is a directory)": "program.no-permission",
@@ -72,12 +73,15 @@ class AttachedContainer(ContainerStarter):
         # An image that we pull is marked as the factory's, which removes it when no target needs it.
         owner = saved_owner(Path(settings.state_directory, DATABASE)) or settings.factory.name
         super().__init__(client, ImagePulls(client, settings.docker, owner), CVMFS)
-        self._directory, self._name = directory, _container_name(directory)
-        self._has_terminal, self._has_init = request.has_terminal, True
+        self._directory = directory
+        self._name = _container_name(directory)
+        self._has_terminal = request.has_terminal
+        self._has_init = True
         has_entrypoint = target.runs_as_is or target.container_command != USER_DATA_INSIDE
         self._uses_entrypoint = request.uses_entrypoint and has_entrypoint
         self._output_ended = asyncio.Event()
-        self._program, self._beginning = (request.command or SHELL)[0], b""
+        self._program = (request.command or SHELL)[0]
+        self._beginning = b""
 
     async def launch(self, spec: Spec) -> Sequence[Output]:
         try:
@@ -142,7 +146,8 @@ class AttachedContainer(ContainerStarter):
             reason = failed[1].decode()
             code = "program.missing" if reason.startswith("No such") else "program.no-permission"
             raise StartFailedError(code, f"the program {self._program} cannot be run in the image: {reason}")
-        pause, machine = POLL_SECONDS, self._directory.name
+        pause = POLL_SECONDS
+        machine = self._directory.name
         while data := await self._client.ask(lambda api: api.inspect(self._name)):
             found = parse_container(data, machine)
             if not found.running:

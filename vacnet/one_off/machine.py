@@ -60,7 +60,8 @@ class AttachedMachine(Protocol):
 
 def build_spec(target: Target, request: Request, host: HostIdentity, directory: Path) -> Spec:
     """Return the spec of the target's smallest worker, with the caller's command in place of its own."""
-    now, processors = int(time.time()), target.min_processors
+    now = int(time.time())
+    processors = target.min_processors
     terminal = {"TERM": _literal(os.environ.get("TERM") or "xterm")} if request.has_terminal else {}
     return Spec(
         id=directory.name,

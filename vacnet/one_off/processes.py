@@ -44,7 +44,8 @@ class OneProcess(ProcessDriver):
     def __init__(self, state: Path, directory: Path) -> None:
         ProcessDriver.__init__(self, ProcessSettings(), state, OWNER)
         self._directory = directory
-        self._machines, self._searched = directory.parent, True
+        self._machines = directory.parent
+        self._searched = True
 
     async def discard(self) -> None:
         """Kill the machine's processes and remove its cgroups, however far its start has come."""
@@ -66,10 +67,14 @@ class AttachedProcess(OneProcess):
             self._input, inside = os.openpty()
             termios.tcsetattr(inside, termios.TCSANOW, termios.tcgetattr(STDIN))
             termios.tcsetwinsize(inside, window_size()[::-1])
-            self._inside, self._outputs = [inside] * 3, {STDOUT: self._input}
+            self._inside = [inside] * 3
+            self._outputs = {STDOUT: self._input}
         else:
-            (stdin, self._input), (output, stdout), (errors, stderr) = os.pipe(), os.pipe(), os.pipe()
-            self._inside, self._outputs = [stdin, stdout, stderr], {STDOUT: output, STDERR: errors}
+            (stdin, self._input) = os.pipe()
+            output, stdout = os.pipe()
+            errors, stderr = os.pipe()
+            self._inside = [stdin, stdout, stderr]
+            self._outputs = {STDOUT: output, STDERR: errors}
         self._fork_server = ForkServer(set(self._inside))
 
     async def launch(self, spec: Spec) -> Sequence[Output]:
@@ -143,7 +148,8 @@ class AttachedApptainer(AttachedProcess, ApptainerDriver):
         """`target` still has its own command."""
         AttachedProcess.__init__(self, settings, directory, request)
         self._program = ""
-        self._worker, self._uses_entrypoint = target, request.uses_entrypoint
+        self._worker = target
+        self._uses_entrypoint = request.uses_entrypoint
         self.images = ApptainerImages(self._state / "apptainer", settings.apptainer, local_path)
 
     async def launch(self, spec: Spec) -> Sequence[Output]:

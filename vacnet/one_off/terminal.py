@@ -14,7 +14,9 @@ import tty
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-STDIN, STDOUT, STDERR = 0, 1, 2
+STDIN = 0
+STDOUT = 1
+STDERR = 2
 ENDING_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 PIECE_BYTES = 1 << 16
 

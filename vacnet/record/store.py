@@ -128,7 +128,8 @@ class Record:
     async def close(self) -> None:
         """Write what is queued, close the database and unlock the state directory. May be called twice."""
         await asyncio.to_thread(self._writer.close)
-        lock, self._lock = self._lock, None
+        lock = self._lock
+        self._lock = None
         if lock is not None:  # a second call could close another file with this number
             os.close(lock)
 
@@ -362,7 +363,8 @@ def _lock_holder(path: Path) -> int | None:
     The pid in the file may have been reused, so the process must also have the file open.
     """
     try:
-        pid, lock = int(path.read_bytes()), path.stat()
+        pid = int(path.read_bytes())
+        lock = path.stat()
         for descriptor in Path(f"/proc/{pid}/fd").iterdir():
             with suppress(FileNotFoundError):  # closed in the meantime
                 if os.path.samestat(descriptor.stat(), lock):

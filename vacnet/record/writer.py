@@ -190,7 +190,8 @@ class Writer:
     def _process(self, batch: Sequence[Job[Any]]) -> None:
         reads = [job for job in batch if job.priority is WritePriority.READ]
         writes = [job for job in batch if job.priority is not WritePriority.READ and self._admit(job)]
-        writes, self._backlog = self._backlog + writes, []
+        writes = self._backlog + writes
+        self._backlog = []
         if writes:
             self._restore_file()
         error = self._commit(writes)
@@ -317,7 +318,8 @@ class Writer:
             self._report(problem)
         elif self.problem:
             _log.warning("the record is writable again", dropped=self._dropped)
-            self.problem, self._dropped = None, 0
+            self.problem = None
+            self._dropped = 0
 
     def _restore_pages(self) -> sqlite3.Error | None:
         error = self._commit([Job(disk_full.fill_pages, WritePriority.NOW)])

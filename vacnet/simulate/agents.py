@@ -43,7 +43,8 @@ class AgentSpace:
     def __init__(self, site: Site, seed: int, watch: Callable[[str, object, float], None]) -> None:
         """Create all factories; each starts within the first second. See `Node.watch` for `watch`."""
         rng = Random(seed)
-        self.site, self.clock = site, Clock()
+        self.site = site
+        self.clock = Clock()
         self.network = Network(self.clock, Random(rng.random()), site.network)
         self.workloads = workloads(site, self.clock, seed)
         peers = _peers(site)

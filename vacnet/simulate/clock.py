@@ -33,7 +33,8 @@ class Clock(msgspec.Struct):
 
     def run_until(self, time: float) -> None:
         """Run all actions that are due up to `time`."""
-        heap, pop = self._heap, heapq.heappop
+        heap = self._heap
+        pop = heapq.heappop
         while heap and heap[0][0] <= time:
             self.now, _, action, arguments = pop(heap)
             action(*arguments)

@@ -23,7 +23,8 @@ class JobQueue:
 
     def __init__(self, payload: Payload, seconds: float, seed: str) -> None:
         """Draw the arrivals for a run of `seconds`."""
-        self.payload, self._lengths = payload, Random(f"{seed} lengths")
+        self.payload = payload
+        self._lengths = Random(f"{seed} lengths")
         batches = (Arrival(hour * HOUR_SECONDS, math.ceil(jobs)) for hour, jobs in payload.jobs)
         drawn = _poisson(payload, seconds, Random(f"{seed} arrivals"))
         arrivals = (*batches, *drawn, *(payload.traced or ()))

@@ -203,7 +203,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
 
     def start(self, agent: Agent) -> None:
         """Connect an agent to the network and to this host."""
-        self.agent, self.timer = agent, Timer()
+        self.agent = agent
+        self.timer = Timer()
         self.network.receivers[self.address] = self.receive
         self.tell(PeersChanged(self.peers))
         self.tell(HostChanged(HostFacts()))
@@ -260,20 +261,23 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
 
     def ask(self, target: Target) -> QueueAnswered:
         """Count a target's jobs. A `queue` also reports new jobs and those that were taken, as Redis does."""
-        name, workload = target.name, self.workloads[target.name]
+        name = target.name
+        workload = self.workloads[target.name]
         running = workload.running if workload.payload.counts_running else None
         answer = QueueAnswered(name, workload.counted(), running)
         if target.queue is None:
             return answer
         if not answer.waiting:
             workload.on_job[self.name] = lambda: self.clock.after(ASK_SECONDS, self.tell, QueueChanged(name))
-        before, self.moves[name] = self.moves.get(name, workload.moves), workload.moves
+        before = self.moves.get(name, workload.moves)
+        self.moves[name] = workload.moves
         return replace(answer, has_moved=workload.moves > before)
 
     # --- machines -----------------------------------------------------------------------------------------
 
     def _start_machine(self, effect: StartMachine) -> None:
-        uuid, target = effect.uuid, effect.target
+        uuid = effect.uuid
+        target = effect.target
         self.machines[uuid] = RestoredMachine(
             uuid=uuid,
             target=target.name,

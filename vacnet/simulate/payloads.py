@@ -55,7 +55,9 @@ class Workload:
 
     def __init__(self, target: Target, payload: Payload, clock: Clock, seconds: float, seed: int) -> None:
         """Prepare a run of `seconds`. Its random numbers do not depend on other targets."""
-        self.target, self.payload, self.clock = target, payload, clock
+        self.target = target
+        self.payload = payload
+        self.clock = clock
         self.queue = JobQueue(payload, seconds, f"{seed} {target.name}")
         self.on_change: Callable[[], None] = lambda: None
         """Called when `unserved` may have grown."""
@@ -140,7 +142,8 @@ class Workload:
     def _look(self, worker: Worker) -> None:
         """Ask the queue for the first time."""
         self._has_booted(worker)
-        payload, chance = self.payload, self._rng.random()
+        payload = self.payload
+        chance = self._rng.random()
         is_odd = chance - payload.error_part < (1.0 - payload.error_part) * payload.odd_300_part
         if chance < payload.error_part:
             self._end(worker, payload.error_code)

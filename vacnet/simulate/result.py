@@ -65,7 +65,8 @@ class RunLog(msgspec.Struct):
             self.open_window(what.target, what.window.number)
 
     def end(self, uuid: str, kind: Kind | None, now: float) -> None:
-        self.spans[uuid].ended, self.spans[uuid].kind = now, kind
+        self.spans[uuid].ended = now
+        self.spans[uuid].kind = kind
 
     def open_window(self, target: str, number: int) -> None:
         self.windows.setdefault(target, set()).add(number)
@@ -304,7 +305,8 @@ def timeline_of_run(site: Site, log: RunLog, points: int) -> Timeline:
     """Return the processors of a run over time. There are no kinds; unused ones are idle or in reserve."""
     targets = site.targets_at(site.seconds)
     courses = [course(log.machines(target.name), site.seconds, points) for target in targets]
-    rented, made = _in_reserve(site), []
+    rented = _in_reserve(site)
+    made = []
     in_reserve = course((span for span in log.spans.values() if span.factory in rented), site.seconds, points)
     for there, *used in zip(in_reserve, *courses, strict=True):
         by_target = {target.name: processors for target, processors in zip(targets, used, strict=True)}

@@ -34,7 +34,9 @@ from vacnet.simulate.trace import JOBS_MAX, TraceError, TraceSource, with_traces
 HOURS_MAX = 366 * 24.0
 FACTORIES_MAX = 2000
 DELAY_SECONDS_MAX = 10.0
-_AMOUNT, _PART, _LIFE = number(0, 1e9), number(0, 1), number(1, 366 * DAY_SECONDS)
+_AMOUNT = number(0, 1e9)
+_PART = number(0, 1)
+_LIFE = number(1, 366 * DAY_SECONDS)
 PLACEHOLDERS: Mapping[str, object] = {
     "machine_model": Model.PROCESS,
     "root_image": "/simulated",
@@ -194,7 +196,8 @@ def _hosts(reader: Reader) -> Iterator[Hosts]:
         fields = {field_for_key(key): value for key, value in values.items()}
         written = reader.table(("factories",))[name]
         if isinstance(written, dict) and "processors" not in written:
-            text, remedy = "the number of processors is missing", "add, for example, processors = 16"
+            text = "the number of processors is missing"
+            remedy = "add, for example, processors = 16"
             reader.add_problem(path, "scenario.no-processors", text, remedy)
         yield Hosts(**{"name": name, "processors": 1, **fields})  # type: ignore[arg-type] # each was checked
 
@@ -223,12 +226,14 @@ def _payloads(reader: Reader, traces: dict[str, TraceSource]) -> Iterator[tuple[
         if name not in known:
             problem = unknown_name(reader.place(path), f"payloads.{name}", "target", known)
             reader.problems.append(problem)
-        file, groups = values.pop("trace", None), values.pop("trace_groups", None)
+        file = values.pop("trace", None)
+        groups = values.pop("trace_groups", None)
         if file is not None:
             place = reader.place((*path, "trace"))
             traces[name] = TraceSource(Path(place.file).parent / str(file), groups, place)  # type: ignore[arg-type] # checked
         elif groups is not None and "trace" not in reader.table(path):
-            text, remedy = "this payload has no trace", 'add trace = "FILE.swf", or remove this setting'
+            text = "this payload has no trace"
+            remedy = 'add trace = "FILE.swf", or remove this setting'
             reader.add_problem((*path, "trace_groups"), "scenario.no-trace", text, remedy)
         yield name, Payload(**values)  # type: ignore[arg-type] # each was converted by its check
 
@@ -245,13 +250,16 @@ def _with_slots_of_targets(site: Site, reader: Reader) -> Site:
 
 def _check_site(reader: Reader, site: Site) -> None:
     if reader.merged.table.get("factories", {}) == {}:
-        text, remedy = "no factories are defined", "add [factories.NAME] with count and processors"
+        text = "no factories are defined"
+        remedy = "add [factories.NAME] with count and processors"
         reader.add_problem(("factories",), "scenario.no-factories", text, remedy)
     if reader.merged.table.get("targets", {}) == {}:
-        text, remedy = "no targets are defined", "add [targets.NAME] with a target_share"
+        text = "no targets are defined"
+        remedy = "add [targets.NAME] with a target_share"
         reader.add_problem(("targets",), "scenario.no-targets", text, remedy)
     elif not reader.problems and not any(target.target_share for target in site.targets):
-        text, remedy = "no target has a target_share above 0", "raise at least one share"
+        text = "no target has a target_share above 0"
+        remedy = "raise at least one share"
         reader.add_problem(("targets",), "scenario.no-shares", text, remedy)
     if site.factories > FACTORIES_MAX:
         text = (

@@ -78,7 +78,8 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def resources(self) -> Resources:
         """Return what one host offers to machines."""
-        memory, disk = self.memory_bytes_per_processor, self.disk_gb_per_processor * GB
+        memory = self.memory_bytes_per_processor
+        disk = self.disk_gb_per_processor * GB
         return Resources(
             self.processors, self.processors * memory, self.processors * disk or UNLIMITED, self.gpus
         ).sharing_gpus(self.machines_per_gpu)

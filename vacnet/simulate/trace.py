@@ -71,7 +71,8 @@ def with_traces(site: Site, sources: Mapping[str, TraceSource], from_hour: float
     Raises:
         TraceError: a trace cannot be read, or has no job or too many for this run.
     """
-    payloads, assumed = dict(site.payloads), list(site.assumed)
+    payloads = dict(site.payloads)
+    assumed = list(site.assumed)
     files = {name: os.path.realpath(source.path) for name, source in sources.items()}
     for file, source in {files[name]: source for name, source in sources.items()}.items():
         groups = {name: other.groups for name, other in sources.items() if files[name] == file}
@@ -114,13 +115,16 @@ def _divide(
 
 def _jobs_of_run(source: TraceSource, from_hour: float, seconds: float) -> list[TraceJob]:
     """Return the jobs that are submitted during the run, with times counted from its start."""
-    first, last = math.inf, -math.inf
+    first = math.inf
+    last = -math.inf
     for job in _read(source):
-        first, last = min(first, job.submitted), max(last, job.submitted)
+        first = min(first, job.submitted)
+        last = max(last, job.submitted)
     if first > last:
         raise TraceError(source.place, "trace.empty", f"{source.path} has no jobs", FORMAT)
     zero = first if first >= UNIX_TIMES_FROM else 0.0
-    begin, jobs = zero + from_hour * HOUR_SECONDS, []
+    begin = zero + from_hour * HOUR_SECONDS
+    jobs = []
     for job in _read(source):
         if begin <= job.submitted < begin + seconds:
             jobs.append(job._replace(submitted=job.submitted - begin))
@@ -128,7 +132,8 @@ def _jobs_of_run(source: TraceSource, from_hour: float, seconds: float) -> list[
                 text = f"{source.path} has more than {JOBS_MAX} jobs in this run"
                 raise TraceError(source.place, "scenario.too-large", text, "lower `hours`")
     if not jobs:
-        since, until = (first - zero) / HOUR_SECONDS, (last - zero) / HOUR_SECONDS
+        since = (first - zero) / HOUR_SECONDS
+        until = (last - zero) / HOUR_SECONDS
         text = (
             f"{source.path} has no job between hours {from_hour:g} and {from_hour + seconds / HOUR_SECONDS:g}"
         )
@@ -140,7 +145,8 @@ def _jobs_of_run(source: TraceSource, from_hour: float, seconds: float) -> list[
 
 
 def _read(source: TraceSource) -> Iterator[TraceJob]:
-    path, remedy = source.path, "specify a text file, plain or compressed with gzip"
+    path = source.path
+    remedy = "specify a text file, plain or compressed with gzip"
     try:
         if exists(path) and not is_file(path):  # a pipe could not be read twice
             raise TraceError(source.place, "trace.unreadable", f"{path} is not a regular file", remedy)

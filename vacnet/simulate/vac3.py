@@ -204,8 +204,10 @@ class Vac3Space:
             seed: the seed of all random numbers.
             one_is_silent: whether all factories also poll one that never answers.
         """
-        self.site, self.silent = site, one_is_silent
-        self.clock, self.rng = Clock(), Random(seed)
+        self.site = site
+        self.silent = one_is_silent
+        self.clock = Clock()
+        self.rng = Random(seed)
         self.log = RunLog(workloads(site, self.clock, seed), assumed=without_reserve(site, "vac3"))
         if any(kind.cut_off_hours.hours for kind in site.hosts):
             self.log.assumed += (
@@ -246,7 +248,8 @@ class Vac3Space:
 
     def _note_end(self, factory: Vac3Factory, machine: Vac3Machine) -> None:
         name = machine.target.name
-        reports, last = self.reports[name], factory.last.get(name)
+        reports = self.reports[name]
+        last = factory.last.get(name)
         factory.machines.remove(machine)
         reports.remove(machine)
         if last is None or machine.created_at > last.created_at:
@@ -265,7 +268,8 @@ class Vac3Space:
         if self.silent or len(self.site.up(self.clock.now)) < len(self.site.hosts):
             return ROUNDS_MAX * ROUND_SECONDS
         whole = (1.0 - self.site.network.loss) ** (1 + len(self.site.targets))
-        drawn, rounds = self.rng.random(), 1
+        drawn = self.rng.random()
+        rounds = 1
         while rounds < ROUNDS_MAX and drawn > (1.0 - (1.0 - whole) ** rounds) ** len(self.factories):
             rounds += 1
         return rounds * ROUND_SECONDS
@@ -281,8 +285,10 @@ class Vac3Space:
     # --- one machine --------------------------------------------------------------------------------------
 
     def _create(self, factory: Vac3Factory, placed: Placed) -> None:
-        now, name = self.clock.now, placed.target.name
-        uuid, benchmark = f"{name}.{len(self.log.spans)}", factory.kind.benchmark_per_processor
+        now = self.clock.now
+        name = placed.target.name
+        uuid = f"{name}.{len(self.log.spans)}"
+        benchmark = factory.kind.benchmark_per_processor
         worker = Worker(
             factory=factory.name,
             processors=placed.processors,
@@ -300,8 +306,10 @@ class Vac3Space:
         self.log.workloads[name].start(worker)
 
     def _end(self, machine: Vac3Machine, code: int) -> None:
-        now, target = self.clock.now, machine.target
-        machine.ended_at, machine.code = now, code
+        now = self.clock.now
+        target = machine.target
+        machine.ended_at = now
+        machine.code = code
         # Only machines that worked end with 390 here. For Vac 3 that is an abort, but they were not useless.
         outcome = outcome_of(f"{code} toy", now - machine.created_at, target.fizzle_seconds, showed_work=True)
         self.log.end(machine.uuid, outcome.kind, now)
@@ -314,7 +322,9 @@ class Vac3Space:
         """Return the window for which a machine that starts now is a probe."""
         race = self.races[target.name]
         if now >= race.over_at:
-            race.window, race.over_at, race.until = race.window + 1, math.inf, now + target.fizzle_seconds
+            race.window = race.window + 1
+            race.over_at = math.inf
+            race.until = now + target.fizzle_seconds
             self.log.open_window(target.name, race.window)
         return race.window if now < race.until else NO_WINDOW
 

@@ -43,7 +43,8 @@ def waits_of(queue: JobQueue, seconds: float) -> Waits:
     jobs = sum(count for _, count in waits)
     if not jobs:
         return Waits(0, 0)
-    mean, longer = sum(wait * count for wait, count in waits) / jobs, jobs - math.ceil(PERCENTILE * jobs)
+    mean = sum(wait * count for wait, count in waits) / jobs
+    longer = jobs - math.ceil(PERCENTILE * jobs)
     while (longer := longer - waits[-1][1]) >= 0:
         waits.pop()
     return Waits(jobs, len(queue.taken_at), round(mean, 3), round(waits[-1][0], 3))
@@ -66,11 +67,14 @@ def idle_while_jobs_wait(
         *(at for one in site.hosts for at in one.down_hours.edges()),
     }
     moments = heapq.merge(*(_moments(workloads[name], changes[name], edges) for name in demands))
-    used, total, before = Resources(0, 0, 0, 0), 0.0, 0.0
+    used = Resources(0, 0, 0, 0)
+    total = 0.0
+    before = 0.0
     for at, name, machines, processors, in_reserve in takewhile(lambda one: one[0] <= site.seconds, moments):
         if at > before and any(demand.wanted for demand in demands.values()):
             total += (at - before) * _usable(site, used, demands.values(), before)
-        demand, before = demands[name], at
+        demand = demands[name]
+        before = at
         demand.update(at, machines, processors)
         if machines and not in_reserve:
             used = without(used, (Allocation(demand.workload.target, processors, machines=machines),))
@@ -81,7 +85,8 @@ def _moments(
     workload: Workload, changes: Iterable[Change], edges: Iterable[float]
 ) -> list[tuple[float, str, int, int, bool]]:
     """Return each time at which a target's demand can change, its name, and the change of its machines."""
-    queue, name = workload.queue, workload.target.name
+    queue = workload.queue
+    name = workload.target.name
     times = {*edges, *queue.changes(), *queue.taken_at, *(at for at, _ in workload.booting_slots)}
     changes = (*changes, *((at, 0, 0, False) for at in times))
     return sorted((change[0], name, *change[1:]) for change in changes)
@@ -99,9 +104,13 @@ class _Demand(msgspec.Struct):
 
     def update(self, at: float, more_machines: int, more_processors: int) -> None:
         """Go on to a later time. Jobs for which a machine is booting want no other."""
-        self.machines, self.processors = self.machines + more_machines, self.processors + more_processors
-        site, workload, target = self.site, self.workload, self.workload.target
-        booting, size = workload.booting_slots, target.min_processors
+        self.machines = self.machines + more_machines
+        self.processors = self.processors + more_processors
+        site = self.site
+        workload = self.workload
+        target = self.workload.target
+        booting = workload.booting_slots
+        size = target.min_processors
         jobs = workload.queue.waiting(at) - booting[bisect_right(booting, at, key=itemgetter(0)) - 1][1]
         if jobs <= 0 or not site.share_at(target, at):
             self.wanted = 0

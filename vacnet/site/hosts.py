@@ -182,7 +182,8 @@ def _named(name: str, known: Sequence[Host], site: Site) -> Host | None:
             *((host.peer.name_as_written.lower(), host.peer.host) if host.peer else ()),
         }
 
-    wanted, candidates = name.lower(), (site.own, *known)
+    wanted = name.lower()
+    candidates = (site.own, *known)
     found = (
         [one for one in candidates if one.name.lower() == wanted]
         or [one for one in candidates if one.name.lower().startswith(f"{wanted}.")]

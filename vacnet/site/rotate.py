@@ -73,14 +73,16 @@ class RotationStoppedError(Exception):
     """A step has failed on some hosts; `state` says what has become of the keys."""
 
     def __init__(self, failed: dict[str, Failure], state: str) -> None:
-        self.failed, self.state = failed, state
+        self.failed = failed
+        self.state = state
 
 
 class _KeyRing:
     """The keys of one factory, changed by that host's own `vacnet key`."""
 
     def __init__(self, host: Host, login: Login) -> None:
-        self.host, self._login = host, login
+        self.host = host
+        self._login = login
         self.names = {host.factory.lower(), login.factory.name}
         self._listed = self._list()
         self.sees: set[str] = set()
@@ -198,7 +200,9 @@ def _log_in_everywhere(site: Site, logins: ExitStack) -> tuple[list[_KeyRing], d
             raise _why_no_factory(host, error) from error
 
     left_out = dict.fromkeys(site.shut_out, Problem("host.excluded", "it is blocked by `exclude` in [space]"))
-    hosts, rings, failed = (site.own, *site.others), [], {}
+    hosts = (site.own, *site.others)
+    rings = []
+    failed = {}
     for host, ring in zip(hosts, side_by_side(hosts, reach, "logging in"), strict=True):
         if isinstance(ring, _KeyRing):
             rings.append(ring)
@@ -225,7 +229,8 @@ def _why_no_factory(host: Host, error: ClientError) -> ClientError:
 
 def _change(site: Site, rings: Sequence[_KeyRing], *, encrypts: bool) -> KeyRotated:
     secret = secrets.token_bytes(KEY_BYTES)
-    new, old = key_id(secret).hex(), {key for ring in rings for key in ring.members}
+    new = key_id(secret).hex()
+    old = {key for ring in rings for key in ring.members}
 
     def step(doing: str, work: Callable[[_KeyRing], None], state: str) -> None:
         results = zip(rings, side_by_side(rings, work, doing), strict=True)

@@ -42,7 +42,8 @@ def main() -> None:
     signal.alarm(IDLE_SECONDS)
     for line in sys.stdin.buffer:
         signal.alarm(IDLE_SECONDS)
-        request, answer = json.loads(line), {"code": BUSY, "stdout": "", "stderr": ""}
+        request = json.loads(line)
+        answer = {"code": BUSY, "stdout": "", "stderr": ""}
         if is_locked:
             command = (vacnet, *request["words"], "--json", f"--config={config}")
             done = subprocess.run(  # noqa: S603 (the admin's own request)

@@ -75,7 +75,9 @@ class _LoginClient(RelayClient):
 
     def __init__(self, site: Site, host: Host, wanted: Wanted) -> None:
         super().__init__(host.ssh, "", SPACE_ANSWER_SECONDS)
-        self._site, self._of, self._wanted = site, host, wanted
+        self._site = site
+        self._of = host
+        self._wanted = wanted
 
     def _connect(self) -> Connection:
         login = self._relay = log_in(self._site, self._of, _RELAY)

@@ -70,7 +70,8 @@ def missed_push(mine: SharedSettings, others: Iterable[Member]) -> Difference | 
     newest = max(hosts, key=lambda push: (push[0], len(hosts[push]), push[1]), default=None)
     if newest is None or (newest[0], len(hosts[newest])) < (mine.generation, alike):
         return None
-    (generation, push), other = newest, min(hosts[newest])
+    generation, push = newest
+    other = min(hosts[newest])
     if generation > mine.generation:
         text = f"its settings differ, because it has missed push {generation}"
         problem = Problem("drift.missed-push", text, f"run `vacnet config push` on {other}")
@@ -111,7 +112,8 @@ def comparable(mine: SharedSettings, others: Iterable[Member]) -> dict[bytes, li
 
 def worth_asking(groups: Groups, mine: bytes, factory_id: bytes) -> list[bytes]:
     """Return the largest groups that might outvote this host. Among equal ones, each host picks its own."""
-    alike, own = 1 + len(groups.get(mine, ())), int.from_bytes(factory_id)
+    alike = 1 + len(groups.get(mine, ()))
+    own = int.from_bytes(factory_id)
     rivals = (digest for digest, hosts in groups.items() if digest != mine and len(hosts) >= alike)
     return sorted(rivals, key=lambda digest: (-len(groups[digest]), int.from_bytes(digest) ^ own))[
         :GROUPS_MAX
@@ -150,7 +152,9 @@ class Patience(msgspec.Struct):
     def due(self, differences: Sequence[Difference], now: float, *, is_compared: bool) -> list[Problem]:
         """Return the differences that have lasted, without any host changing sides."""
         self._has_agreed |= is_compared and not differences
-        before, self._seen, problems = self._seen, {}, []
+        before = self._seen
+        self._seen = {}
+        problems = []
         for one in differences:
             seen = before.get(one.key) or _Seen(now + DRIFT_SECONDS * self._has_agreed, one.alike, one.others)
             if now >= seen.due_at:

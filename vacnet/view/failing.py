@@ -36,7 +36,8 @@ def fails_after_work_here(target: ScheduledTarget, now: float) -> bool:
 
     Failures end sooner than long jobs do, so they count only when they outnumber the machines that still run.
     """
-    run, machines = target.local.self_check.failed_jobs, target.local.unfinished()
+    run = target.local.self_check.failed_jobs
+    machines = target.local.unfinished()
     if run.count < max(FAILURES_IN_A_ROW, len(machines)) or (not machines and target.demand.is_empty):
         return False
     return now < run.last_at + QUIET_FACTOR * run.longest_seconds + QUIET_SECONDS

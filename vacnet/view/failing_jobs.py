@@ -27,7 +27,9 @@ class _Streak(msgspec.Struct):
     def count(self, failed_total: int, now: float) -> None:
         if failed_total > self.failed_total:
             self.failures += failed_total - self.failed_total
-            self.failed_total, self.first_at, self.last_at = failed_total, min(self.first_at, now), now
+            self.failed_total = failed_total
+            self.first_at = min(self.first_at, now)
+            self.last_at = now
 
 
 class FailingJobs:

@@ -17,7 +17,8 @@ def describe_fault(fault: Fault) -> str:
 
 
 def _counts(fault: Fault) -> str:
-    old, seconds = fault.old, f"{fault.seconds:.0f} s"
+    old = fault.old
+    seconds = f"{fault.seconds:.0f} s"
     if fault.concern is Concern.NO_REPORT:
         others = (
             f"{old.reporting} of {plural(old.count, 'old worker')} did" if old.count else "the old ones did"
@@ -31,7 +32,8 @@ def _counts(fault: Fault) -> str:
             f", but {old.healthy} of {plural(old.count, 'old worker')} passed theirs" if old.healthy else ""
         )
         return f"one is unhealthy{others}"
-    new, before = fault.compared.new, fault.compared.old
+    new = fault.compared.new
+    before = fault.compared.old
     others = (
         f"{before.failed} of {before.ended} in old ones" if before.ended else "the last old ones succeeded"
     )

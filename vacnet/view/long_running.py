@@ -40,7 +40,8 @@ def queues_that_stand_still(agent: Agent, now: float) -> Iterator[TargetProblem]
         source = long_running_of(target)
         if not (source and target.demand.waiting):
             continue
-        need, local = source.need, target.local
+        need = source.need
+        local = target.local
         is_stuck = need.set_aside or (need.failed_tries and now >= need.moved_at + UNTAKEN_SECONDS)
         if local.back_off.count >= FAILING_STREAK and means(local.back_off_code, Kind.OK):
             yield TargetProblem(
@@ -69,10 +70,12 @@ class IgnoredRequests:
 
     def find(self, agent: Agent, now: float, names: Mapping[str, str] | None = None) -> list[TargetProblem]:
         """Return the warnings. `names` has those of the machines, by UUID."""
-        targets, problems = agent.scheduler.targets, []
+        targets = agent.scheduler.targets
+        problems = []
         idle = (name for name, target in targets.items() if _runs_no_job(target))
         self._idle_since = {name: self._idle_since.get(name, now) for name in idle}
-        before, self._reported = self._reported, set()
+        before = self._reported
+        self._reported = set()
         for name, target in targets.items():
             unfinished = target.local.unfinished()
             if worker := next((one for one in unfinished if one.signal_watch.is_missed), None):

@@ -40,7 +40,8 @@ def wrong_key_warnings(gossip: Gossip, now: float, *, brief: bool = False) -> di
     """Return a warning for each address whose datagrams are refused; a `brief` one fits in 80 columns."""
     warnings = {}
     for sender in gossip.unknown_key_senders(now):
-        address, problem = format_address(*sender.address), _wrong_key(sender, brief=brief)
+        address = format_address(*sender.address)
+        problem = _wrong_key(sender, brief=brief)
         text = (
             f"{address} {problem.text}" if brief else f"datagrams from {address} are refused: {problem.text}"
         )
@@ -116,7 +117,8 @@ ELSEWHERE = "pipes, [defaults] or user_data options"
 
 def differences(theirs: Mapping[str, TargetRow], ours: Mapping[str, TargetRow]) -> str:
     """Describe how another factory's targets differ from ours, as far as their rows show it."""
-    there, here = _offered(theirs), _offered(ours)
+    there = _offered(theirs)
+    here = _offered(ours)
     both = sorted(there.keys() & here.keys())
     defined = [name for name in both if there[name].digest != here[name].digest]
     shared = [

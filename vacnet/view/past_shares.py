@@ -29,7 +29,8 @@ def past_share_of(scheduler: Scheduler, target: ScheduledTarget) -> PastShare | 
 
 def factor_for_due(target: ScheduledTarget) -> float:
     """Return a target's factor, but at most 1 while it can take no more: that costs the others nothing."""
-    status, each = target.status, target.definition.max_machines_per_factory
+    status = target.status
+    each = target.definition.max_machines_per_factory
     has_work = status.state in {WindowState.OPEN, WindowState.GROWING}
     fills_hosts = 0 < each * len(target.space.totals.reports) <= status.machines_running
     takes_more = has_work and allowed_by_limits(status) > 0 and not fills_hosts

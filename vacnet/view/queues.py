@@ -18,10 +18,13 @@ from vacnet.view.long_running import long_running_of
 
 def queue_of(target: ScheduledTarget, rules: Rules, now: float) -> QueueFacts | None:
     """Return what is known about a target's queue; None if it has no count, or is no longer defined."""
-    status, reports = target.status, target.space.totals.reports.values()
+    status = target.status
+    reports = target.space.totals.reports.values()
     if not (target.offered and target.definition.has_count):
         return None
-    at, workers, definition = status.answer.at, long_running_of(target), target.definition
+    at = status.answer.at
+    workers = long_running_of(target)
+    definition = target.definition
     unserved = 0 if status.demand.is_for_spares else status.demand.unserved
     failing = (one.factory for one in reports if one.live and one.row.asking is Asking.FAILED)
     return QueueFacts(

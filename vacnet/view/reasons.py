@@ -68,7 +68,9 @@ def explain_vetoes(host: Host) -> tuple[Reason, ...]:
 
 
 def _overload(host: Host) -> str:
-    load, limit, excess = host.load, host.load_limit, round(host.facts.load_excess, 1)
+    load = host.load
+    limit = host.load_limit
+    excess = round(host.facts.load_excess, 1)
     shown = f"{load:.1f} (not counting {excess} from extra threads of machines)" if excess else f"{load:.1f}"
     setting = f"overload_per_processor = {host.settings.overload_per_processor:g} in [factory]"
     if load > limit:
@@ -135,12 +137,15 @@ def describe_cap(status: TargetStatus, claims: Sequence[Claim] = (), claimed: in
         claims: Claims of other factories that go first.
         claimed: Processors of a machine that this factory has claimed.
     """
-    target, machines = status.target, status.machines_running + status.machines_starting
-    most, planned = target.max_machines_running, claimed_machines(target, claims)
+    target = status.target
+    machines = status.machines_running + status.machines_starting
+    most = target.max_machines_running
+    planned = claimed_machines(target, claims)
     if most and machines + planned >= most:
         has = plural(machines, "machine") + (f" and {planned} more planned" if planned else "")
         return f"the target has {has} in the space, and max_machines_running is {most}"
-    most, left = target.max_processors_running, processors_left(status, claims)
+    most = target.max_processors_running
+    left = processors_left(status, claims)
     needed = max(target.min_processors, claimed)
     if most and left < needed:
         return (
@@ -159,7 +164,8 @@ def why_too_large(target: Target, whole: Resources) -> str:
 def _unmet_needs(target: Target, room: Resources) -> list[tuple[str, str]]:
     """Return what the smallest machine of a target needs and does not get, and what there is instead."""
     least = target.min_processors
-    memory, disk = target.memory_bytes_per_processor * least, target.disk_gb_per_processor * GB * least
+    memory = target.memory_bytes_per_processor * least
+    disk = target.disk_gb_per_processor * GB * least
     needs = (
         (plural(least, "processor"), str(max(0, room.processors)), room.processors >= least),
         (f"{size(memory)} of memory", size(max(0, room.memory_bytes)), room.memory_bytes >= memory),
@@ -220,14 +226,16 @@ def _failed_here(check: StartCheck) -> str:
 
 
 def _cap_factory(check: StartCheck) -> str:
-    machines, most = check.local.counts(check.now).unfinished, check.definition.max_machines_per_factory
+    machines = check.local.counts(check.now).unfinished
+    most = check.definition.max_machines_per_factory
     return (
         f"the target has {plural(machines, 'machine')} on this host, and max_machines_per_factory is {most}"
     )
 
 
 def _time(check: StartCheck) -> str:
-    left, needed = _until(check, check.room.until), duration(check.definition.min_wallclock_seconds)
+    left = _until(check, check.room.until)
+    needed = duration(check.definition.min_wallclock_seconds)
     return (
         f"this host's deadline (shutdown_time in [factory], or a downtime) is in {left}, but a machine needs "
         f"at least {needed}"
@@ -236,7 +244,8 @@ def _time(check: StartCheck) -> str:
 
 def _filling(check: StartCheck) -> str:
     reservation = check.target.reservation
-    left, free = _until(check, reservation.until), max(0, check.room.processors)
+    left = _until(check, reservation.until)
+    free = max(0, check.room.processors)
     kept = plural(reservation.processors, "processor")
     return f"this host is keeping room for this target for up to {left}: {kept} needed, {free} free so far"
 
@@ -318,7 +327,8 @@ def _chosen(check: StartCheck) -> str:
     claim = check.target.claim
     if claim.claimed_at is None:
         return "this factory is starting a machine"
-    machines, processors = plural(claim.machines, "machine"), plural(claim.processors, "processor")
+    machines = plural(claim.machines, "machine")
+    processors = plural(claim.processors, "processor")
     return f"this factory is about to start {machines} with {processors}"
 
 

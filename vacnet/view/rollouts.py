@@ -30,7 +30,8 @@ def rollout_rows(target: ScheduledTarget, now: float) -> list[Rollout]:
 def rollout_of(target: ScheduledTarget, now: float) -> RolloutState | None:
     """Return how far the space is with replacing a target's machines; None if there is nothing to replace."""
     rows = rollout_rows(target, now)
-    outdated, on_trial = sum(row.outdated for row in rows), sum(row.on_trial for row in rows)
+    outdated = sum(row.outdated for row in rows)
+    on_trial = sum(row.on_trial for row in rows)
     is_stopped = any(row.stopped for row in rows)
     if not (outdated or on_trial or is_stopped):
         return None

@@ -82,7 +82,8 @@ def with_marks(machines: Iterable[MachineState], agent: Agent) -> list[MachineSt
 
 
 def _marked(shown: MachineState, machine: OwnMachine, target: ScheduledTarget) -> MachineState:
-    activity, report = machine.activity, machine.activity.report
+    activity = machine.activity
+    report = machine.activity.report
     return replace(
         shown,
         proven=shown.proven or machine.proved_at is not None,
@@ -133,7 +134,8 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
     # --- factories ------------------------------------------------------------------------------------------
 
     def _factory(self, member: Member) -> FactoryState:
-        row, me = member.row, self.scheduler.table.me
+        row = member.row
+        me = self.scheduler.table.me
         itself = member is me
         state = Liveness.LIVE if itself else member.liveness(self.now)
         measured = self.scheduler.host.facts if itself else row
@@ -210,7 +212,10 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
     # --- targets --------------------------------------------------------------------------------------------
 
     def _target(self, target: ScheduledTarget, usable: int) -> TargetState:
-        name, definition, status, window = target.name, target.definition, target.status, target.status.window
+        name = target.name
+        definition = target.definition
+        status = target.status
+        window = target.status.window
         back_off = max(0.0, window.ends_at() - self.now) if status.state is WindowState.BACK_OFF else 0.0
         outcomes = self._outcomes(name)
         last = outcomes[-1] if outcomes else None
@@ -351,7 +356,8 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             str(minimum_of(target) or ""),
             explain_taking_back(target),
         )
-        state, words = target.status.state.value, "; ".join(filter(None, parts))
+        state = target.status.state.value
+        words = "; ".join(filter(None, parts))
         held = self.scheduler.host.facts.holds.get(target.name, "")
         return state, f"{held}; state in the space: {state}, {words}" if held else words
 
@@ -413,7 +419,8 @@ class ObserverView(msgspec.Struct):
         self.activity.sort()
 
     def view(self, now: float) -> SpaceView:
-        table, asked = self.observer.table, self._asked()
+        table = self.observer.table
+        asked = self._asked()
         if asked in table.factories:  # compare settings with those of the factory that was asked
             digest = table.factories[asked].row.settings_digest
             table.me.row = replace(table.me.row, settings_digest=digest)

@@ -57,7 +57,8 @@ class MissingWorkers:
         for (topic, name), lack in self._lacks.items():
             target = targets[name]
             if _is_overdue(topic, target, lack.since, now) and now >= lack.described_at + RULE_SECONDS:
-                lack.problem, lack.described_at = _warning(topic, target, shortages), now
+                lack.problem = _warning(topic, target, shortages)
+                lack.described_at = now
             if lack.problem:
                 found[topic].append(lack.problem)
         if not any(found.values()):
@@ -74,7 +75,8 @@ class MissingWorkers:
 
 
 def _lack_of(target: ScheduledTarget) -> Topic | None:
-    status, minimum = target.space.status, target.definition.min_machines_running
+    status = target.space.status
+    minimum = target.definition.min_machines_running
     if not (minimum or status.demand.waiting) or not target.definition.is_long_running:
         return None
     if not target.has_share or target.local.hold.held:
@@ -93,7 +95,8 @@ def _job_taken_at(target: ScheduledTarget) -> float:
 
 
 def _is_overdue(topic: Topic, target: ScheduledTarget, since: float, now: float) -> bool:
-    definition, starvation = target.definition, target.starvation
+    definition = target.definition
+    starvation = target.starvation
     if topic is Topic.MINIMUM:
         is_missing = target.space.status.workers < definition.min_machines_running
         return is_missing and now >= since + MINIMUM_SECONDS + definition.fizzle_seconds
@@ -123,19 +126,23 @@ def _knows_cause(agent: Agent, target: ScheduledTarget) -> bool:
 
 
 def _warning(topic: Topic, target: ScheduledTarget, shortages: Shortages) -> TargetProblem:
-    name, factory = target.name, shortages.scheduler.settings.factory
+    name = target.name
+    factory = shortages.scheduler.settings.factory
     cause, remedy = _cause(target, shortages)
-    code, text = "workers.starved", f"{name} has waiting jobs, but gets no worker"
+    code = "workers.starved"
+    text = f"{name} has waiting jobs, but gets no worker"
     if topic is Topic.MINIMUM:
         minimum = plural(target.definition.min_machines_running, "worker")
-        code, text = "workers.below-minimum", f"{name} does not have its minimum of {minimum}"
+        code = "workers.below-minimum"
+        text = f"{name} does not have its minimum of {minimum}"
     why = f"`vacnet why {name} --factory {factory}` shows more"
     return TargetProblem(code, f"{text}, because {cause}", f"{remedy}; {why}" if remedy else why, target=name)
 
 
 def _cause(target: ScheduledTarget, shortages: Shortages) -> tuple[str, str]:
     """Return why this host starts no worker and what helps, without numbers that keep changing."""
-    scheduler, rule = shortages.scheduler, target.reason.rule if target.reason else Rule.HOST_VETO
+    scheduler = shortages.scheduler
+    rule = target.reason.rule if target.reason else Rule.HOST_VETO
     factory = scheduler.settings.factory
     if vetoes := scheduler.host.vetoes:
         return f"{factory} starts no machines (rule {vetoes[0]})", advice_for(vetoes[0]).remedy

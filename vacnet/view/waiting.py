@@ -74,7 +74,8 @@ class WaitingJobs:
         targets = agent.scheduler.targets
         names = (name for name, target in targets.items() if _should_start(agent, target, now))
         self._room_since = {name: self._room_since.get(name, now) for name in names}
-        before, self._rules = self._rules, {}
+        before = self._rules
+        self._rules = {}
         for name, since in self._room_since.items():
             target = targets[name]
             booting = target.definition.fizzle_seconds if target.status.unproven else 0
@@ -114,7 +115,8 @@ def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
 
 def _may_fit(member: Member, target: ScheduledTarget) -> bool:
     """Return whether another host may ever run a target. Unless it says so, only an empty one tells."""
-    host, row = member.row, member.targets.get(target.name)
+    host = member.row
+    row = member.targets.get(target.name)
     if row is None or host.processors_total + host.processors_in_reserve < target.definition.min_processors:
         return False
     if host.overflow_after_seconds:  # it says nothing of its room until jobs have waited

@@ -40,7 +40,9 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
     scheduler = agent.scheduler
     if (target := scheduler.targets.get(name)) is None:
         return None
-    status, definition, settings = target.status, target.definition, scheduler.settings
+    status = target.status
+    definition = target.definition
+    settings = scheduler.settings
     own = TargetReport(
         settings.factory,
         live=True,
@@ -125,7 +127,8 @@ def _hold(hold: Hold, now: float) -> HoldFacts | None:
 
 
 def _window(target: ScheduledTarget, now: float) -> WindowFacts:
-    status, window = target.status, target.status.window
+    status = target.status
+    window = target.status.window
     return WindowFacts(
         number=window.number,
         opener=window.opener,
@@ -152,7 +155,8 @@ def _next_ticket(status: TargetStatus) -> int:
 
 def first_in_line(status: TargetStatus) -> str:
     """Return the factory whose turn it is to claim the next ticket; empty if there is none."""
-    name, ticket = status.target.name, _next_ticket(status)
+    name = status.target.name
+    ticket = _next_ticket(status)
     candidates = status.candidates if ticket >= 0 else ()
     return min(candidates, key=lambda factory: priority(name, status.window, factory, ticket), default="")
 
@@ -189,7 +193,8 @@ def _growth(scheduler: Scheduler, target: ScheduledTarget) -> GrowthFacts:
 
 
 def _room(scheduler: Scheduler, target: ScheduledTarget, now: float) -> RoomFacts:
-    quota, reservation = scheduler.keep_room(now).quota(target), target.reservation
+    quota = scheduler.keep_room(now).quota(target)
+    reservation = target.reservation
     return RoomFacts(
         quota=quota,
         lack=quota.deficit,

@@ -35,7 +35,8 @@ NOT_MEANT_HERE = (Rule.SHARE_NONE, Rule.HOLD_SPACE, Rule.HOLD_HERE, Rule.CLOUD_U
 def effect_of_waking(agent: Agent, name: str, now: float) -> WakeResult:
     """Return what waking a target would do now."""
     target = agent.scheduler.targets[name]
-    local, status = target.local, target.status
+    local = target.local
+    status = target.status
     results = {
         WakeResult.BACK_OFF_ENDED: status.state is WindowState.BACK_OFF,
         WakeResult.QUEUE_ASKED: local.queue.since is not None,
@@ -82,7 +83,8 @@ def why_idle(agent: Agent, now: float) -> Iterator[Problem]:
             f"{duration_in_words(SETTLING_SECONDS)}",
             "large datagrams may be getting lost (MTU, firewall); run `vacnet peers check`",
         )
-    whole, startable = agent.scheduler.capacity.whole(), startable_targets(agent)
+    whole = agent.scheduler.capacity.whole()
+    startable = startable_targets(agent)
     targets = [one.definition for name, one in agent.scheduler.targets.items() if name in startable]
     too_large = (why_too_large(target, whole) for target in targets if target.target_share > 0)
     facts = agent.host.facts
@@ -121,15 +123,19 @@ class UselessTargets:
 
     def find(self, agent: Agent, now: float) -> list[str]:
         """Return the targets whose machines neither find work nor report that there is none."""
-        before, self._useful, useless = self._useful, {}, []
+        before = self._useful
+        self._useful = {}
+        useless = []
         for name, target in agent.scheduler.targets.items():
-            local, running = target.local, target.local.counts(now).row
+            local = target.local
+            running = target.local.counts(now).row
             started = local.starts
             ended = started - running.machines_running
             at, started_then = before.get(name, (now, started))
             is_ready = target.demand.spare > 0 and not means(local.message_code, Kind.ERROR)
             if running.proven_running or is_ready or _did_well(local, at):
-                at, started_then = now, started
+                at = now
+                started_then = started
             self._useful[name] = at, started_then
             # Targets that fail only on this host are reported separately.
             if (
@@ -166,7 +172,8 @@ def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition,
 
 def _missing_files(agent: Agent, target: ScheduledTarget, now: float) -> str:
     """Return what this host lacks for a target that is meant to run here; empty if nothing."""
-    facts, check = agent.host.facts, StartCheck(target, agent.scheduler.capacity, now)
+    facts = agent.host.facts
+    check = StartCheck(target, agent.scheduler.capacity, now)
     missing = facts.why_blocked(Rule.FILES_AWAY, target.name)
     if not missing or facts.draining or facts.declines(target.name):
         return ""

@@ -55,7 +55,8 @@ _WARNINGS: Mapping[WorkerState, tuple[str, str, str]] = {
 
 def with_jobs(shown: TargetState, target: ScheduledTarget, now: float) -> TargetState:
     """Add what is known about a target's jobs. Finding that nothing is known is cheap."""
-    status, rows = target.status, (one.row for one in target.space.totals.reports.values())
+    status = target.status
+    rows = (one.row for one in target.space.totals.reports.values())
     if status.workers_reporting:
         unreported = status.workers - status.workers_reporting + status.machines_silent
         shown = replace(shown, jobs_running=status.jobs_running, workers_unreported=unreported)

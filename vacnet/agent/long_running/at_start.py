@@ -26,7 +26,9 @@ class AtStart(msgspec.Struct):
     _saved: RolloutStart | None = None
 
     def restore(self, saved: RolloutStart) -> None:
-        self._revision, self.began_at, self._replaced = saved.revision, saved.began_at, saved.replaced
+        self._revision = saved.revision
+        self.began_at = saved.began_at
+        self._replaced = saved.replaced
         self._saved = saved
 
     def save(self, target: str, vacating: int) -> Iterator[PersistRollout]:
@@ -39,9 +41,12 @@ class AtStart(msgspec.Struct):
     def follow(self, revision: bytes, now: float, *, is_active: bool) -> None:
         """Follow the space. Each revision begins again; an empty one is not known yet."""
         if revision not in {b"", self._revision} or now >= self._over_since + RESUME_SECONDS:
-            self._revision, self.began_at, self._replaced = revision, math.inf, 0
+            self._revision = revision
+            self.began_at = math.inf
+            self._replaced = 0
         if is_active:
-            self.began_at, self._over_since = min(self.began_at, now), math.inf
+            self.began_at = min(self.began_at, now)
+            self._over_since = math.inf
         else:
             self._over_since = min(self._over_since, now)
 

@@ -70,7 +70,8 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
         return Concern.NO_JOBS if self._is_passed_over(worker, old_jobs_before) else Concern.NONE
 
     def _fails_jobs(self, worker: OwnMachine) -> bool:
-        old, comparison = self.space.old, self.space.comparison
+        old = self.space.old
+        comparison = self.space.comparison
         if not results_of(worker).failed or self.host.jobs_fail_anyway:
             return False
         old_are_gone = not old.count and old.did_succeed
@@ -93,7 +94,8 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
 
     def fault_at(self, worker: OwnMachine, concern: Concern, since: float, old_jobs_before: int) -> float:
         """Return when a suspicion becomes a fault."""
-        target, old = worker.definition, self.space.old
+        target = worker.definition
+        old = self.space.old
         if concern is Concern.FAILED_JOBS:
             return since
         if concern is Concern.HEALTH:
@@ -107,7 +109,8 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
         """Return what has yet to be seen before a worker may pass."""
         if self._awaits_check(worker):
             return Concern.HEALTH
-        comparison, report = self.space.comparison, worker.activity.report
+        comparison = self.space.comparison
+        report = worker.activity.report
         is_recent = self.now < comparison.failed_at + LASTING_SECONDS
         if is_recent and comparison.may_be_worse:
             return Concern.FAILED_JOBS
@@ -127,7 +130,8 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
         return Concern.NO_JOBS if self.now < self.space.old_job_at + LULL_SECONDS else Concern.NONE
 
     def _awaits_check(self, worker: OwnMachine) -> bool:
-        activity, target = worker.activity, worker.definition
+        activity = worker.activity
+        target = worker.definition
         has_check = bool(target.worker_health_command) or (
             activity.is_checked and self.space.old.were_healthy
         )

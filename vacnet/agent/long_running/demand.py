@@ -113,7 +113,8 @@ class LongRunningDemand(DemandSource):
 
         Those that run the same command would never end by themselves.
         """
-        local, target = self.local, self.local.target
+        local = self.local
+        target = self.local.target
         local.jobs.unjudged.clear()
         for machine in local.unfinished():
             was = machine.definition
@@ -129,7 +130,8 @@ class LongRunningDemand(DemandSource):
         """Adopt earlier machines, then follow the space's workers, and the queue's answer if it is new."""
         self._adopt_earlier_machines()
         status = recount()
-        local, slots = self.local, status.jobs_unproven
+        local = self.local
+        slots = status.jobs_unproven
         is_new = (slots > self._slots and not replacement.is_active) or self._answer is None
         if is_new and slots > self._spare_slots:  # whoever started them had a reason
             self.keep.note_use(slots, now)
@@ -164,14 +166,18 @@ class LongRunningDemand(DemandSource):
         return last is None or answer.at > last.at + SAME_SECONDS or answer.counts != last.counts
 
     def _read_answer(self, status: TargetStatus, now: float) -> None:
-        local, target, need = self.local, self.local.target, self.need
+        local = self.local
+        target = self.local.target
+        need = self.need
         if self._was_unanswered:  # workers that crashed meanwhile most likely lacked their broker too
             local.end_pauses(now)
             local.excuse_noworks(now)
-        self._answer, self._was_unanswered = status.answer, False
+        self._answer = status.answer
+        self._was_unanswered = False
         since = status.answer.asked_at - SAME_SECONDS
         self._started_at = {factory: at for factory, at in self._started_at.items() if at > since}
-        reading, failed_tries = _reading_of(status), need.failed_tries
+        reading = _reading_of(status)
+        failed_tries = need.failed_tries
         need.read(target, reading)
         self.keep.read(target, reading, need.slots)
         self._start_up.read(target, reading, need.taken_at)
@@ -198,7 +204,8 @@ class LongRunningDemand(DemandSource):
         return minimum + 1 if minimum and (self.takes_over or is_moving) else minimum
 
     def plan(self, status: TargetStatus, replacement: Replacement, situation: Situation) -> Plan:
-        target, wanted = self.local.target, self._wanted(situation)
+        target = self.local.target
+        wanted = self._wanted(situation)
         leaves_reserve_first = situation.slots_to_move and not tickets.machines_left(status)
         minimum = 0 if leaves_reserve_first else self._minimum(status, replacement)
         if wanted and not (status.jobs_unproven or wanted.least or minimum or replacement.is_active):
@@ -245,7 +252,9 @@ class LongRunningDemand(DemandSource):
         return replace(status, demand=demand, state=WindowState.EMPTY, available=0)
 
     def _with_answer(self, demand: Demand, status: TargetStatus, answer: QueueAnswer) -> Demand:
-        target, slots, each = status.target, status.jobs_unproven, status.target.slots_each
+        target = status.target
+        slots = status.jobs_unproven
+        each = status.target.slots_each
         kept = max(self.need.slots, self.keep.slots, target.min_machines_running * each)
         may_add_spares = not demand.unserved and not status.needs_probe
         idle = self.idle.count(status)
@@ -280,7 +289,9 @@ def counts_all_running(status: TargetStatus) -> bool:
 
 
 def _reading_of(status: TargetStatus) -> Reading:
-    answer, slots, each = status.answer, status.jobs_unproven, status.target.slots_each
+    answer = status.answer
+    slots = status.jobs_unproven
+    each = status.target.slots_each
     leaving = leaving_of(status)  # each has at least one job, or it would have gone
     is_exact = counts_all_running(status) and not (leaving and each > 1)
     busy = 0 if is_exact else status.jobs_running  # the queue's count is newer

@@ -46,9 +46,11 @@ class HostEvidence(msgspec.Struct):
         """Count the attempts since the last reports. A worker that leaves begins none, so it is left out."""
         if now >= self._failed_at + REMEMBERED_SECONDS:
             self._streak = 0
-        before, self._last = self._last, {}
+        before = self._last
+        self._last = {}
         for worker in workers:
-            is_new, report = worker.uuid in successors, worker.activity.report
+            is_new = worker.uuid in successors
+            report = worker.activity.report
             last = before.get(worker.uuid) or (
                 _Counters() if is_new and worker.created_at >= adopted_at else None
             )
@@ -72,13 +74,15 @@ class HostEvidence(msgspec.Struct):
 
     def _count_old(self, added: Attempts, jobs: int, now: float) -> None:
         if added.succeeded:
-            self._streak, self._succeeded_at = 0, now
+            self._streak = 0
+            self._succeeded_at = now
         else:
             self._streak += added.failed
         self.row = replace(self.row, old=self.row.old + added, old_jobs=self.row.old_jobs + jobs)
 
     def look_at_old(self, workers: Collection[OwnMachine], now: float) -> None:
-        last, activities = self.row.old_workers, [one.activity for one in workers]
+        last = self.row.old_workers
+        activities = [one.activity for one in workers]
         did_succeed = not self._streak and now < self._succeeded_at + REMEMBERED_SECONDS
         reporting = [one for one in activities if one.running is not None]
         verdicts = [one.passes_check for one in activities]
@@ -132,12 +136,15 @@ class SpaceEvidence(msgspec.Struct):
         new = old = Attempts()
         for factory, row in rows.items():
             last = self._last.get(factory, row)
-            new, old = new + (row.new - last.new), old + (row.old - last.old)
+            new = new + (row.new - last.new)
+            old = old + (row.old - last.old)
             if row.old_jobs > last.old_jobs:
-                self.old_jobs, self.old_job_at = self.old_jobs + row.old_jobs - last.old_jobs, now
+                self.old_jobs = self.old_jobs + row.old_jobs - last.old_jobs
+                self.old_job_at = now
         self.comparison.add(new, old, now)
         self.old = _sum_of([row.old_workers for row in rows.values()])
-        self.has_worked, self._last = any(row.has_worked for row in rows.values()), rows
+        self.has_worked = any(row.has_worked for row in rows.values())
+        self._last = rows
 
 
 def _sum_of(hosts: Collection[OldWorkers]) -> OldWorkers:

@@ -32,7 +32,8 @@ class Idle(msgspec.Struct):
 
     def read(self, target: Target, reading: Reading, needed: int, set_aside: int) -> None:
         """Follow a new answer, for which so many slots are needed. Jobs that are set aside do not count."""
-        answer, self._last = reading.answer, reading
+        answer = reading.answer
+        self._last = reading
         self._is_empty = answer.waiting <= set_aside
         if answer.waiting or reading.held or answer.has_moved:
             self._used_at = answer.at
@@ -77,7 +78,8 @@ class StartUp(msgspec.Struct):
         if taken_at > self._began_at:
             most = RETRY_SECONDS if target.queue or reading.is_exact else target.fizzle_seconds
             between_polls = (max(self._began_at, self._read_at) + taken_at) / 2
-            self.seconds, self._began_at = min(most, between_polls - self._began_at), math.inf
+            self.seconds = min(most, between_polls - self._began_at)
+            self._began_at = math.inf
         elif reading.is_creating:
             self._began_at = max(self._began_at, reading.answer.at)
         self._read_at = reading.answer.at

@@ -48,7 +48,8 @@ class Judge(msgspec.Struct):
         self.trials = {uuid: one for uuid, one in self.trials.items() if one.fault or not one.has_passed}
 
     def forget_old_workers(self) -> None:
-        self.evidence, self.space_evidence = HostEvidence(), SpaceEvidence()
+        self.evidence = HostEvidence()
+        self.space_evidence = SpaceEvidence()
 
     def is_suspected(self, machine: OwnMachine) -> bool:
         trial = self.trials.get(machine.uuid)

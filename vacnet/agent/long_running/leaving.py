@@ -109,7 +109,8 @@ class Leaving(msgspec.Struct):
         return next((reason for rule, reason in NOT_WANTED.items() if CONSTRAINTS[rule](check)), "")
 
     def _plan(self) -> Plan:
-        space, slots_to_move = self.target.space, 0
+        space = self.target.space
+        slots_to_move = 0
         if space.overflow and not space.replacement.is_active:
             slots_to_move = space.overflow.take_slots_to_move(self.now)
         self._is_moving = slots_to_move > 0
@@ -117,7 +118,8 @@ class Leaving(msgspec.Struct):
 
     def _can_start_anywhere(self) -> bool:
         """Return whether a new worker would run. Failures say nothing once no more workers are tried."""
-        target, local = self.target, self.target.local
+        target = self.target
+        local = self.target.local
         is_trying = target.demand.wanted or target.demand.spare_wanted or local.counts(self.now).row.unproven
         if is_trying and target.status.needs_probe:
             return False
@@ -131,14 +133,16 @@ class Leaving(msgspec.Struct):
 
     def _is_dismissed(self, worker: OwnMachine) -> bool:
         """A worker that has stopped the rollout may yet recover, so it stays unless it does harm."""
-        own, sums = self.target.rollout, self.target.space.replacement
+        own = self.target.rollout
+        sums = self.target.space.replacement
         fault = own.judge.fault_of(worker)
         if own.is_outdated(worker) and own.judge.is_discredited(worker):
             return sums.outdated_serving > 1
         return bool(fault and sums.outdated_serving) and (fault is Concern.FAILED_JOBS or not sums.is_stopped)
 
     def _over_host_cap(self, workers: Sequence[OwnMachine]) -> Iterator[AskToLeave]:
-        target, now = self.target, self.now
+        target = self.target
+        now = self.now
         if 0 < (cap := target.definition.max_machines_per_factory) < len(workers):
             row = replace(target.local.row(now), rollout=target.rollout.row(target.local, now))
             census = census_of_host(row, is_rolling_out=target.rollout.is_active)
@@ -150,7 +154,8 @@ class Leaving(msgspec.Struct):
         if plan.leave and self.now < target.rollout.census_due:
             self.due = min(self.due, target.rollout.census_due)
             return
-        surplus_since, target.watch.surplus_since = target.watch.surplus_since, math.inf
+        surplus_since = target.watch.surplus_since
+        target.watch.surplus_since = math.inf
         target.watch.awaits_idle = bool(plan.leave)
         for cut in plan.leave:
             for machine in self._covered(cut, workers, surplus_since):
@@ -163,7 +168,8 @@ class Leaving(msgspec.Struct):
 
     def _covered(self, cut: Cut, workers: Sequence[OwnMachine], surplus_since: float) -> list[OwnMachine]:
         """Return this host's part of a cut. Workers that are merely surplus leave when they are idle."""
-        target, now = self.target, self.now
+        target = self.target
+        now = self.now
         any_kind = list(choose(target, own_cut(target, cut), workers, now))
         is_replaced = cut.group is Group.OUTDATED and not target.space.replacement.is_stopped
         if cut.why is Why.OVER_CAP or is_replaced or self._is_moving:

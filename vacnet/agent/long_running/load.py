@@ -39,7 +39,8 @@ FIRST_PART = 1 / 16
 """The first step down. Each further one is twice as large, but leaves half of the slots."""
 MISTAKE_PART = 0.5
 """A step down was a mistake if jobs wait again within this part of `idle_seconds`."""
-PATIENCE_FACTOR, PATIENCE_MAX = 4, 64
+PATIENCE_FACTOR = 4
+PATIENCE_MAX = 64
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -100,11 +101,13 @@ class Need(msgspec.Struct):
             self._tried_at = now
 
     def try_again(self) -> None:
-        self.set_aside, self.failed_tries = 0, min(1, self.failed_tries)
+        self.set_aside = 0
+        self.failed_tries = min(1, self.failed_tries)
 
     def read(self, target: Target, reading: Reading) -> None:
         """Follow a new answer."""
-        answer, last = reading.answer, self._last
+        answer = reading.answer
+        last = self._last
         self._follow_jobs(reading)
         self._write_off(target, reading)
         if waiting := answer.waiting - self.set_aside:
@@ -112,11 +115,16 @@ class Need(msgspec.Struct):
             self._grow(target, reading, drains=fall * DRAIN_SECONDS > waiting * (answer.at - last.at))
             return
         # Only a live worker runs a delayed job, or recovers those of a dead one.
-        self.slots, self.is_settled = int(reading.held + self.set_aside > 0), True
-        self._waiting_since, self._untried, self._written_off = math.inf, 0, 0
+        self.slots = int(reading.held + self.set_aside > 0)
+        self.is_settled = True
+        self._waiting_since = math.inf
+        self._untried = 0
+        self._written_off = 0
 
     def _follow_jobs(self, reading: Reading) -> None:
-        answer, last, self._last = reading.answer, self._last, reading.answer
+        answer = reading.answer
+        last = self._last
+        self._last = reading.answer
         taken = max(0, last.waiting - answer.waiting, answer.running - max(0, last.running))
         if taken or answer.has_moved:
             self.taken_at = answer.at
@@ -139,22 +147,28 @@ class Need(msgspec.Struct):
         self._untried = max(0, min(reading.slots - reading.busy, untried))
         self._maybe_busy = min(self._untried, self._maybe_busy)
         if rise > 0:
-            self._maybe_busy, self._rose_at = self._untried, reading.answer.at
+            self._maybe_busy = self._untried
+            self._rose_at = reading.answer.at
 
     def _write_off(self, target: Target, reading: Reading) -> None:
         """Cease to count on workers that take no job. If that keeps happening, the jobs are to blame."""
-        at, waiting = reading.answer.at, reading.answer.waiting - self.set_aside
+        at = reading.answer.at
+        waiting = reading.answer.waiting - self.set_aside
         is_overdue = at >= max(self._tried_at, self._waiting_since) + target.fizzle_seconds
         if not (waiting and is_overdue and (self._untried or reading.runs_no_job)):
             return
-        self.failed_tries, self._tried_at = self.failed_tries + 1, at
+        self.failed_tries = self.failed_tries + 1
+        self._tried_at = at
         # Otherwise jobs may be taken unseen, while more arrive.
         if self.failed_tries >= TRIES and (self._untried >= waiting or reading.runs_no_job):
-            self.set_aside, self._stepped_at = reading.answer.waiting, at
-        self._written_off, self._untried = self._written_off + self._untried, 0
+            self.set_aside = reading.answer.waiting
+            self._stepped_at = at
+        self._written_off = self._written_off + self._untried
+        self._untried = 0
 
     def _grow(self, target: Target, reading: Reading, *, drains: bool) -> None:
-        at, slots = reading.answer.at, reading.slots
+        at = reading.answer.at
+        slots = reading.slots
         needed = slots - self._untried + reading.answer.waiting - self.set_aside
         # While no job is taken, workers boot slowly or are of no use, so steps come ever further apart.
         pause = max(STEP_SECONDS, self._stepped_at - self.moved_at if slots >= self._ceiling else 0.0)
@@ -162,7 +176,8 @@ class Need(msgspec.Struct):
             self._waiting_since = self._stepped_at = at
             self._ceiling = slots + max(slots, FIRST_STEP * target.slots_each)
         elif needed > self._ceiling and not drains and at >= self._stepped_at + pause:
-            self._ceiling, self._stepped_at = 2 * self._ceiling, at
+            self._ceiling = 2 * self._ceiling
+            self._stepped_at = at
         is_sure = reading.is_exact or not slots or at >= self._waiting_since + CONFIRM_SECONDS
         self.slots = min(needed, max(slots, self._ceiling if is_sure else 0))
         self.is_settled = self.slots == needed
@@ -203,15 +218,19 @@ class Keep(msgspec.Struct):
             self._peaks.popleft()
         peak = max(self._peaks[0][1], int(at < self._used_at + target.idle_seconds))
         if self.slots <= peak:
-            self.slots, self._step = peak, 0
+            self.slots = peak
+            self._step = 0
         elif self._stepped_at is None or at >= self._stepped_at + self.seconds(target) / SHRINK_STEPS:
             self._step = max(2 * self._step, target.slots_each, int(FIRST_PART * self.slots))
-            self.slots, self._stepped_at = max(peak, self.slots - self._step, self.slots // 2), at
+            self.slots = max(peak, self.slots - self._step, self.slots // 2)
+            self._stepped_at = at
 
     def _judge_step(self, target: Target, at: float, *, lacks_slots: bool) -> None:
         if self._stepped_at is None:
             return
         if at > self._stepped_at + MISTAKE_PART * target.idle_seconds:
-            self.patience, self._stepped_at = max(1, self.patience // 2), None
+            self.patience = max(1, self.patience // 2)
+            self._stepped_at = None
         elif lacks_slots:
-            self.patience, self._stepped_at = min(PATIENCE_MAX, PATIENCE_FACTOR * self.patience), None
+            self.patience = min(PATIENCE_MAX, PATIENCE_FACTOR * self.patience)
+            self._stepped_at = None

@@ -24,7 +24,9 @@ FAILED_SECONDS = 6 * 3600.0
 
 def minimum_by_host(target: ScheduledTarget) -> Counter[str]:
     """Return how many workers of each factory stay. Doubted hosts come last, once all have started up."""
-    kept, left, status = Counter[str](), target.definition.min_machines_running, target.space.status
+    kept = Counter[str]()
+    left = target.definition.min_machines_running
+    status = target.space.status
     if not left:
         return kept
     reports = sorted((one for one in target.space.totals.reports.values() if one.live), key=_place)
@@ -57,19 +59,23 @@ def _value(worker: OwnMachine) -> tuple[tuple[bool, ...], bool, float]:
 def review_take_over(target: ScheduledTarget, capacity: Capacity, now: float) -> bool:
     """Tell the target's demand whether this host wants one more worker; return whether that is a change."""
     source = target.space.source
-    before, source.takes_over = source.takes_over, _take_over(target, capacity, now)
+    before = source.takes_over
+    source.takes_over = _take_over(target, capacity, now)
     return source.takes_over != before
 
 
 def _take_over(target: ScheduledTarget, capacity: Capacity, now: float) -> TakeOver | None:
     """Return why this host should start a worker that replaces one of the minimum on another host."""
-    space, local, status = target.space, target.local, target.space.status
+    space = target.space
+    local = target.local
+    status = target.space.status
     if not 0 < local.target.min_machines_running == status.workers <= status.proven_running:
         return None
     has_failed = local.error_at is not None and now < local.error_at + FAILED_SECONDS
     if has_failed or local.fitness is not Fitness.FIT or space.replacement.is_active:
         return None
-    kept, unmet = minimum_by_host(target), StartCheck(target, capacity, now).first_unmet()
+    kept = minimum_by_host(target)
+    unmet = StartCheck(target, capacity, now).first_unmet()
     if any(space.totals.reports[factory].row.doubted for factory in kept):
         return TakeOver.FROM_DOUBTED if unmet is None or unmet in LACKS_ROOM else None
     is_crowded = max(kept.values(), default=0) > 1

@@ -38,12 +38,14 @@ def _reports_ahead(target: ScheduledTarget) -> list[TargetReport]:
 
 def own_cut(target: ScheduledTarget, cut: Cut, *, only_idle: bool = False) -> Cut:
     """Return what the hosts ahead leave of a cut. With `only_idle`, they keep their occupied workers."""
-    size, is_rolling_out = cut.size, target.space.replacement.is_active
+    size = cut.size
+    is_rolling_out = target.space.replacement.is_active
     kept = Counter[str]() if is_rolling_out else minimum_by_host(target)
     for report in _reports_ahead(target):
         if cut.why is not Why.OVER_CAP or report.row.workers:  # releases before 0.34 keep those above a cap
             there = census_of_host(report.row, is_rolling_out=is_rolling_out).of(cut.group)
-            count, workers = kept[report.factory], workers_of(report.row)
+            count = kept[report.factory]
+            workers = workers_of(report.row)
             stay = Size(count, count * there.slots // max(1, there.workers))
             if only_idle and not is_rolling_out and workers.occupied > count:
                 stay = Size(workers.occupied, workers.slots_occupied)
@@ -71,7 +73,8 @@ def may_give_way(target: ScheduledTarget, now: float) -> list[OwnMachine]:
 
 def own_idle(target: ScheduledTarget, idle: int, taker: ScheduledTarget, now: float) -> list[OwnMachine]:
     """Return this host's part of so many `idle` workers. Only hosts that can run the `taker` count."""
-    kept, takers = minimum_by_host(target), taker.space.totals.reports
+    kept = minimum_by_host(target)
+    takers = taker.space.totals.reports
     for report in _reports_ahead(target):
         if report.factory in takers and takers[report.factory].row.processors_possible:
             workers = workers_of(report.row)

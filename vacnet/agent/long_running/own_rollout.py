@@ -124,32 +124,40 @@ class OwnRollout(msgspec.Struct):
 
     def follow_revision(self, local: LocalTarget) -> bool:
         """Begin again if the target runs something else now; return whether it does."""
-        before, self.revision = self.revision, local.target.revision or self.revision
+        before = self.revision
+        self.revision = local.target.revision or self.revision
         if is_new := before not in {b"", self.revision}:
             if self._failures:  # that was the revision's fault, although no other host has tried it
                 local.self_check = SelfCheck(saved_suspicion=local.self_check.saved_suspicion)
-                local.error_code, local.error_at = 0, None
+                local.error_code = 0
+                local.error_at = None
             self.judge.end_trials()
             self._forget_passes()
-            self.has_run, self._failures, self.not_made_until = False, [], -math.inf
+            self.has_run = False
+            self._failures = []
+            self.not_made_until = -math.inf
             self.stalled_since = math.inf
         return is_new
 
     def _forget_passes(self) -> None:
-        self._passed, self._succeeded, self._lasts_at = 0, set(), math.inf
+        self._passed = 0
+        self._succeeded = set()
+        self._lasts_at = math.inf
         self.judge.begin_again()
 
     def follow_space(self, sums: Replacement, now: float) -> None:
         """Errors that stopped the replacing outlast the last outdated machine, and passes do for a while."""
         if sums.is_active and not self.is_active:
-            self._failures, self._began_at = [], now
+            self._failures = []
+            self._began_at = now
             self._forget_passes()
         elif self.is_active and not (sums.is_active or self.is_stopped):
             self._failures = []
         self.active_since = min(self.active_since, now) if sums.is_active else math.inf
         self.at_start.follow(self.revision, now, is_active=sums.is_active)
         self._has_fault = bool(sums.fault)
-        was_judging, self.is_judging = self.is_judging, sums.is_active or sums.on_trial > 0
+        was_judging = self.is_judging
+        self.is_judging = sums.is_active or sums.on_trial > 0
         if self.is_judging != was_judging:
             self._judged_at = math.inf if self.is_judging else now
         if not sums.is_active:
@@ -164,7 +172,8 @@ class OwnRollout(msgspec.Struct):
         """A command needs a verdict, also on a new target and on one whose machines failed before."""
         self.is_awaited = is_awaited
         if is_awaited:
-            self.has_run, self._fails_anyway = bool(self.has_run), False
+            self.has_run = bool(self.has_run)
+            self._fails_anyway = False
 
     def note_none_stays(self) -> None:
         """This host is to have no workers. That is how the admin overrides a verdict."""
@@ -236,10 +245,12 @@ class OwnRollout(msgspec.Struct):
 
     def _fill_vacancies(self, successor: OwnMachine) -> None:
         """A successor that has the slots of several machines stands for all of them."""
-        slots, machines = successor.jobs, 0
+        slots = successor.jobs
+        machines = 0
         while self.vacancies and self.vacancies[0].slots <= slots:
             filled = self.vacancies.pop(0)
-            slots, machines = slots - filled.slots, machines + len(filled.machines)
+            slots = slots - filled.slots
+            machines = machines + len(filled.machines)
         if machines:
             self.at_start.lower(machines - 1)
         else:
@@ -249,7 +260,8 @@ class OwnRollout(msgspec.Struct):
 
     def review(self, local: LocalTarget, look: Look) -> float:
         """Note which successors have started, passed or failed; return when time alone changes the row."""
-        now, due = look.now, [self.not_made_until]
+        now = look.now
+        due = [self.not_made_until]
         if self.stands_by:
             self.judge.end_trials()
         for machine in filter(self._is_current, local.unfinished()):
@@ -272,7 +284,8 @@ class OwnRollout(msgspec.Struct):
     def _review_trial(self, machine: OwnMachine, trial: Trial, look: Look) -> None:
         if machine.running and not trial.is_running and machine.leave_by is None:
             self._fill_vacancies(machine)
-        trial.is_running, fault = machine.running, trial.fault
+        trial.is_running = machine.running
+        fault = trial.fault
         trial.review(machine, look)
         if trial.fault and not fault:
             self._note_failure(trial, Failure(look.now, is_error=True, fault=trial.fault))
@@ -285,12 +298,14 @@ class OwnRollout(msgspec.Struct):
         if machine.created_at < self._began_at:  # it may lack the change
             return
         if not trial.is_counted:
-            self._passed, trial.is_counted = self._passed + 1, True
+            self._passed = self._passed + 1
+            trial.is_counted = True
         self._lasts_at = min(self._lasts_at, (machine.started_at or machine.created_at) + LASTING_SECONDS)
         self._succeeded |= {machine.uuid} if trial.has_succeeded else set()
 
     def _note_work(self, machine: OwnMachine, now: float) -> None:
-        self.has_run, self._fails_anyway = None if self.has_run is None else True, False
+        self.has_run = None if self.has_run is None else True
+        self._fails_anyway = False
         if self._failures and not self.is_active and machine.created_at > self._failures[-1].at:
             crashes_by = machine.created_at + OUTLIVED_FACTOR * self._failures[-1].lived_seconds
             if now >= min(crashes_by, machine.created_at + LASTING_SECONDS):
@@ -311,7 +326,8 @@ class OwnRollout(msgspec.Struct):
         was_on_trial = trial is not None and not trial.has_passed
         is_young = trial is not None and now < machine.created_at + LASTING_SECONDS
         is_watched = was_on_trial or is_young or self.is_active
-        is_error, is_asked = outcome.kind is Kind.ERROR, machine.leave_by is not None or outcome.stopped
+        is_error = outcome.kind is Kind.ERROR
+        is_asked = machine.leave_by is not None or outcome.stopped
         self.at_start.note_end(machine)
         if ran_jobs and (self.is_outdated(machine) or not (is_watched or self._failures)):
             self._usual_exit_at = now

@@ -110,7 +110,9 @@ def plan(census: Census, wanted: Wanted | None, limits: Limits, rollout: Replace
     missing = max(missing, max(limits.minimum - census.workers, rollout.lacks_trial) * limits.slots_each)
     if rollout.is_stopped and rollout.fault and census.outdated:  # more would only hang, or fail more jobs
         missing = 0
-    leave, vacate, has_shrunk = over_cap(census, cap, rollout), NOBODY, False
+    leave = over_cap(census, cap, rollout)
+    vacate = NOBODY
+    has_shrunk = False
     if wanted is not None and not leave:
         leave = surplus(census, wanted.most, rollout, irreplaceable, limits.minimum)
         may_yet_crash = (
@@ -193,9 +195,11 @@ def surplus(
 ) -> tuple[Cut, ...]:
     """Return who leaves because the jobs need only `slots_kept`."""
     if rollout.is_stopped:
-        order, slots = [Group.ON_TRIAL, Group.CURRENT, Group.OUTDATED], census.slots
+        order = [Group.ON_TRIAL, Group.CURRENT, Group.OUTDATED]
+        slots = census.slots
     else:
-        order, slots = [Group.OUTDATED, Group.CURRENT], census.slots - census.on_trial.slots
+        order = [Group.OUTDATED, Group.CURRENT]
+        slots = census.slots - census.on_trial.slots
     groups = (group for group in order if group not in irreplaceable)
     workers = (census.workers if rollout.is_stopped else census.proven) - minimum
     return tuple(_cuts(census, groups, Size(workers, slots - slots_kept), Why.SURPLUS))

@@ -33,7 +33,8 @@ class Replacing(msgspec.Struct):
 
     def review(self) -> bool:
         """Add up the rows of all hosts; return whether the sums have changed."""
-        target, own = self.target, self.target.rollout
+        target = self.target
+        own = self.target.rollout
         if target.demand.kind is DemandKind.UNANSWERED:  # workers most likely lack their broker too
             own.forget_failures(since=target.space.status.answered_at)
         look = own.judge.look(
@@ -43,8 +44,10 @@ class Replacing(msgspec.Struct):
         awaited = Replacement(is_awaited=review_trial(target, self.capacity.host.facts))
         others = awaited.plus([one.row.rollout for one in target.space.totals.rollouts.values()])
         own.follow_space(others.plus([own.row(target.local, self.now)]), self.now)
-        before, sums = target.space.replacement, others.plus([own.row(target.local, self.now)])
-        target.space.replacement, own.is_stopped = sums, sums.is_stopped
+        before = target.space.replacement
+        sums = others.plus([own.row(target.local, self.now)])
+        target.space.replacement = sums
+        own.is_stopped = sums.is_stopped
         if sums.outdated_serving < before.outdated_serving:  # so no host goes out of its turn
             own.waits_since = math.inf
         if sums.at_start < before.at_start:
@@ -54,7 +57,8 @@ class Replacing(msgspec.Struct):
 
     def _review_room(self, allowed: Size) -> None:
         """Note whether this host could make room for a missing successor, and whether any host can."""
-        own, now = self.target.rollout, self.now
+        own = self.target.rollout
+        now = self.now
         is_full = allowed.slots > 0 and lacks_only_room(StartCheck(self.target, self.capacity, now))
         is_full = is_full and self.capacity.left_by_cap(self.target, now) >= 0  # leavers may exceed the cap
         first = next(self._groups(), []) if is_full else []
@@ -68,7 +72,8 @@ class Replacing(msgspec.Struct):
 
     def _is_room_coming(self) -> bool:
         space = self.target.space
-        sums, status = space.replacement, space.status
+        sums = space.replacement
+        status = space.status
         if sums.on_trial or sums.slots_vacated or sums.outdated > sums.outdated_serving:
             return True
         if status.candidates or status.processors_awaited or self.target.awaited.processors:
@@ -89,7 +94,9 @@ class Replacing(msgspec.Struct):
         If no host has room, those with outdated machines go in turn without delay. One that cannot make room
         is passed over after `ROOM_SECONDS`.
         """
-        target, own, allowed = self.target, self.target.rollout, plan.vacate
+        target = self.target
+        own = self.target.rollout
+        allowed = plan.vacate
         others_give_way = target.status.processors_awaited or target.awaited.processors
         has_waited = self.now >= own.waits_since + ROOM_SECONDS
         is_sure = self.now >= max(own.census_due, own.hurries_at) and not plan.leave

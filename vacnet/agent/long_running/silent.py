@@ -27,11 +27,13 @@ class SilentWorkers(msgspec.Struct):
 
     def follow(self, status: TargetStatus, now: float) -> None:
         minimum = status.target.min_machines_running
-        before, self._count = self._count, status.machines_silent if minimum else 0
+        before = self._count
+        self._count = status.machines_silent if minimum else 0
         if self._count > before:
             self.lost_at = now + SILENT_SECONDS
         if now >= self.lost_at:
-            self._overdue, self.lost_at = self._count, math.inf
+            self._overdue = self._count
+            self.lost_at = math.inf
         self._overdue = min(self._overdue, self._count)
         self.expected_back = min(minimum, self._count - self._overdue)
         self.lost = self._overdue and int(max(0, self._overdue - _room_beside_minimum(status.target)))
@@ -39,7 +41,8 @@ class SilentWorkers(msgspec.Struct):
 
 def _room_beside_minimum(target: Target) -> float:
     """Return how many workers of any size the caps allow in addition to the minimum."""
-    minimum, room = target.min_machines_running, math.inf
+    minimum = target.min_machines_running
+    room = math.inf
     if target.max_machines_running:
         room = target.max_machines_running - minimum
     if most := target.max_processors_running:

@@ -75,9 +75,11 @@ class Trial(msgspec.Struct):
         if worker.activity.running is None:
             self._old_jobs_before = look.space.old_jobs
         if (concern := look.suspicion(worker, self._old_jobs_before)) is not self.suspicion:
-            self.suspicion, self._suspected_at = concern, look.now
+            self.suspicion = concern
+            self._suspected_at = look.now
         if look.now >= self.due(worker, look):
-            seconds, report = look.now - self._suspected_at, worker.activity.report
+            seconds = look.now - self._suspected_at
+            report = worker.activity.report
             old_jobs = (
                 look.space.old_jobs - self._old_jobs_before if report and report.done is not None else 0
             )

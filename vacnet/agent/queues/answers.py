@@ -66,7 +66,8 @@ class CountedQueue(DemandSource):
             self.spares.read_row(target, before.row, after.row)
 
     def read_status(self, recount: Callable[[], TargetStatus], _replacement: Replacement, now: float) -> None:
-        local, status = self.local, recount()
+        local = self.local
+        status = recount()
         local.nowork_ends = [end for end in local.nowork_ends if end > local.window.opened_at]
         if not local.queue.has_answer(status, now):
             self.on_the_way.pause(now)
@@ -86,7 +87,8 @@ class CountedQueue(DemandSource):
         target = self.local.target
         is_for_set_aside = machine.ticket.number >= 0 and status.jobs_set_aside > 0
         machine.jobs = 0 if is_for_set_aside else target.jobs_per_machine(machine.processors)
-        machine.is_counted, machine.waits = status.demand.is_dealt, target.spare_machines > 0
+        machine.is_counted = status.demand.is_dealt
+        machine.waits = target.spare_machines > 0
         return target
 
     def plan(self, status: TargetStatus, replacement: Replacement, situation: Situation) -> Plan:
@@ -104,7 +106,9 @@ class CountedQueue(DemandSource):
 
     def read_answer(self, status: TargetStatus, now: float) -> None:
         """Draw the conclusions from a new answer."""
-        local, on_the_way, own = self.local, self.on_the_way, self.local.jobs
+        local = self.local
+        on_the_way = self.on_the_way
+        own = self.local.jobs
         tried = status.jobs_set_aside + on_the_way.jobs_expected(local.target, status.jobs_unproven)
         on_the_way.read_answer(local.target, status.answer, status.jobs_unproven, now)
         if self._window is None and status.candidates:  # just started; those who saw the starts know better
@@ -129,12 +133,14 @@ class CountedQueue(DemandSource):
         return is_own and means(self.local.message_code, Kind.NOWORK)
 
     def _review_set_aside(self, status: TargetStatus, tried: int, now: float) -> None:
-        own, in_space = self.local.jobs.set_aside, status.jobs_set_aside
+        own = self.local.jobs.set_aside
+        in_space = status.jobs_set_aside
         if in_space > self._set_aside:  # machines that could take nothing seemed slow
             self.on_the_way.forget_boot_time()
         if not in_space and (forgotten := self._forgotten(status)):
             own.begin(forgotten, now)
-        self._set_aside, self._window = in_space, status.window.identity
+        self._set_aside = in_space
+        self._window = status.window.identity
         had_jobs = own.jobs > 0
         own.read_answer(status, tried, now)
         own.release(self._retries.review(status, self.on_the_way.nowork_at))
@@ -149,7 +155,8 @@ class CountedQueue(DemandSource):
         return min(self._set_aside, status.answer.waiting) if is_same_back_off else 0
 
     def _judge(self, machine: OwnMachine, status: TargetStatus, now: float) -> None:
-        local, own = self.local, self.local.jobs
+        local = self.local
+        own = self.local.jobs
         own.unjudged.remove(machine)
         if local.target.proof is Proof.JOB_STARTED:
             own.take_back(machine)
@@ -169,7 +176,8 @@ class CountedQueue(DemandSource):
 
     def _give_up_late_machines(self, status: TargetStatus, now: float) -> None:
         """Cease to expect jobs of machines that hang, or that must have found the queue empty."""
-        local, asked_at = self.local, status.answer.asked_at
+        local = self.local
+        asked_at = status.answer.asked_at
         longest = max(LOST_SECONDS, local.target.proof_seconds or local.target.fizzle_seconds)
         if status.proof_at is not None and status.proof_started_at is not None:
             seconds = max(1.0, status.proof_at - status.proof_started_at)
@@ -200,7 +208,8 @@ class CountedQueue(DemandSource):
 
     def _with_jobs(self, status: TargetStatus) -> TargetStatus:
         """Return the status with what the queue says: open while jobs need machines, even in a back-off."""
-        target, waiting = status.target, status.answer.waiting
+        target = status.target
+        waiting = status.answer.waiting
         self._retries.note(status)
         if not waiting:
             return replace(status, demand=Demand(DemandKind.COUNTED), state=WindowState.EMPTY, available=0)

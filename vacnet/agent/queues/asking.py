@@ -91,9 +91,12 @@ class QueueWatch(msgspec.Struct):
         if (is_enabled, is_held) == (self.since is not None, self.is_held):
             return False
         if not is_enabled:
-            self.since, self.due = None, math.inf
+            self.since = None
+            self.due = math.inf
         elif self.since is None or is_held != self.is_held:
-            self.since, self.due, self.failures = now, now, 0
+            self.since = now
+            self.due = now
+            self.failures = 0
         self.is_held = is_held
         return True
 
@@ -108,12 +111,15 @@ class QueueWatch(msgspec.Struct):
     def restart(self, now: float) -> None:
         """Begin again, because the command or its interval may have been edited."""
         if self.since is not None:
-            self.since, self.due, self.failures = now, now, 0
+            self.since = now
+            self.due = now
+            self.failures = 0
 
     def ask_soon(self, now: float) -> None:
         if self.since is not None and not self.is_held:
             gap = GAP_SECONDS_FAILING if self.failures else GAP_SECONDS_MIN
-            self.is_wanted_now, self.due = True, min(self.due, max(now, self._asked_at + gap))
+            self.is_wanted_now = True
+            self.due = min(self.due, max(now, self._asked_at + gap))
 
     def ask_why_no_work(self, target: Target, now: float) -> None:
         """Count before new jobs come: a machine that shows no work may just have emptied the queue."""
@@ -133,13 +139,16 @@ class QueueWatch(msgspec.Struct):
 
     def record_load(self, running: int | None, *, has_moved: bool) -> None:
         """Record the part of an answer that matters only for long-running workers."""
-        self.running, self.has_moved = NOT_COUNTED if running is None else running, has_moved
+        self.running = NOT_COUNTED if running is None else running
+        self.has_moved = has_moved
 
     def record(self, waiting: int | None, now: float) -> None:
         """Record the command's answer; None if it failed."""
-        self._is_asking, self.failures = False, self.failures + 1 if waiting is None else 0
+        self._is_asking = False
+        self.failures = self.failures + 1 if waiting is None else 0
         if waiting is not None:
-            self.waiting, self.answered_at = waiting, now
+            self.waiting = waiting
+            self.answered_at = now
             self.asking_seconds = min(TIMEOUT_SECONDS, now - self._asked_at)
 
     def should_ask(self, target: Target, factory: str, reports: Collection[TargetReport], now: float) -> bool:
@@ -157,7 +166,9 @@ class QueueWatch(msgspec.Struct):
         is_due = self.is_wanted_now or asks_again or self._has_turn(target, factory, reports, now)
         if self.is_held or not is_due:
             return False
-        self._asked_at, self._is_asking, self.is_wanted_now = now, True, False
+        self._asked_at = now
+        self._is_asking = True
+        self.is_wanted_now = False
         return True
 
     def _has_turn(self, target: Target, factory: str, reports: Collection[TargetReport], now: float) -> bool:
@@ -200,10 +211,12 @@ class QueueWatch(msgspec.Struct):
 
     def apply_version_3(self, status: TargetStatus) -> TargetStatus:
         """Return the status with what the queue says, for a space that has older factories."""
-        at, waiting = status.answer.at, status.answer.waiting
+        at = status.answer.at
+        waiting = status.answer.waiting
         verdicts = status.launched - status.unproven
         if at > self._seen_at + SAME_SECONDS:
-            self._seen_at, self._verdicts_then = at, verdicts
+            self._seen_at = at
+            self._verdicts_then = verdicts
         # A machine with a verdict since the answer has taken a job that was counted, or found it gone.
         served = status.unproven + max(0, verdicts - self._verdicts_then)
         status = replace(

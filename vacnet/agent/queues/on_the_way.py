@@ -53,10 +53,14 @@ class _Ledger(msgspec.Struct):
 
     def remove(self, jobs: float, *, until: float = math.inf, newest: bool = False) -> float:
         """Remove at most so many of the oldest jobs up to a time, or of the newest; return how many."""
-        left, removed, end = jobs, 0.0, -1 if newest else 0
+        left = jobs
+        removed = 0.0
+        end = -1 if newest else 0
         while self.entries and left > 0 and (entry := self.entries[end]).at <= until:
             part = min(left, entry.jobs)
-            entry.jobs, left, removed = entry.jobs - part, left - part, removed + part
+            entry.jobs = entry.jobs - part
+            left = left - part
+            removed = removed + part
             if not entry.jobs:
                 del self.entries[end]
         self.jobs = self.jobs - removed if self.entries else 0.0
@@ -139,7 +143,10 @@ class OnTheWay(msgspec.Struct):
 
     def read_answer(self, target: Target, answer: QueueAnswer, jobs_unproven: int, now: float) -> None:
         """Forget the machines that had reached the queue before it was asked."""
-        last, self.answer, self._read_at, self.is_emptied = self.answer, answer, now, False
+        last = self.answer
+        self.answer = answer
+        self._read_at = now
+        self.is_emptied = False
         self._started_at = {factory: at for factory, at in self._started_at.items() if at >= now}
         self._silent_at = {name: at for name, at in self._silent_at.items() if now < at + RETURN_SECONDS}
         self._verdicts.remove(math.inf, until=answer.asked_at)
@@ -150,7 +157,9 @@ class OnTheWay(msgspec.Struct):
 
     def _read_change(self, last: QueueAnswer, jobs_unproven: int) -> None:
         """Forget the machines that the change in the count, or their age, shows to have reached the queue."""
-        answer, booting, boot_time = self.answer, self._booting, self.boot_time
+        answer = self.answer
+        booting = self._booting
+        boot_time = self.boot_time
         proven = booting.remove(booting.jobs - jobs_unproven - self._verdicts.jobs)
         taken = boot_time.learn(last.asked_at, last.waiting, answer.asked_at, answer.waiting)
         aged = booting.remove(taken - proven, until=answer.asked_at - boot_time.earliest_seconds)
@@ -159,7 +168,9 @@ class OnTheWay(msgspec.Struct):
         if answer.waiting and round(aged) > fall:
             self._guessed_seconds = boot_time.seconds
         if fall:
-            self.usual_seconds, self._moved_at, self._tries = boot_time.seconds, answer.asked_at, 0
+            self.usual_seconds = boot_time.seconds
+            self._moved_at = answer.asked_at
+            self._tries = 0
 
     def _try_once_more(self) -> None:
         """Give up one job's machine if the count has stood still for long: another job may have come."""
@@ -169,11 +180,13 @@ class OnTheWay(msgspec.Struct):
         patience = max(USUAL_SECONDS, STILL_BOOTS * self.usual_seconds) * STILL_FACTOR**self._tries
         if self.answer.asked_at > since + patience:
             self._booting.remove(1)
-            self._moved_at, self._tries = self.answer.asked_at, min(TRIES_MAX, self._tries + 1)
+            self._moved_at = self.answer.asked_at
+            self._tries = min(TRIES_MAX, self._tries + 1)
 
     def pause(self, now: float) -> None:
         """Note that no answer counts. Nothing is learned from the gap, and only young machines are kept."""
-        self.answer, oldest = QueueAnswer(), now - max(USUAL_SECONDS, self.boot_time.latest_seconds)
+        self.answer = QueueAnswer()
+        oldest = now - max(USUAL_SECONDS, self.boot_time.latest_seconds)
         self._booting.remove(math.inf, until=oldest)
         self._verdicts.remove(math.inf, until=oldest)
         self.boot_time.forget_starts(oldest)

@@ -47,7 +47,8 @@ class SetAside(msgspec.Struct):
 
     def read_answer(self, status: TargetStatus, tried: int, now: float) -> None:
         """Note a new answer, and release jobs if the count has fallen."""
-        waiting, asked_at = status.answer.waiting, status.answer.asked_at
+        waiting = status.answer.waiting
+        asked_at = status.answer.asked_at
         if not status.jobs_unproven and not status.taken:  # no machine will be judged by them
             self._counts.clear()
         self._counts.append(_Count(now, waiting, tried))
@@ -78,7 +79,9 @@ class SetAside(msgspec.Struct):
         stayed = min(count.waiting for count in (counts if has_had_rivals else (counts[0], counts[-1])))
         if stayed:
             tried = stayed if status.needs_probe else max(self.jobs, *(count.tried for count in counts))
-            self.jobs, self.stayed, self._missed_at = min(stayed, tried), stayed, now
+            self.jobs = min(stayed, tried)
+            self.stayed = stayed
+            self._missed_at = now
         return stayed > 0
 
 
@@ -101,7 +104,8 @@ class Retries(msgspec.Struct):
 
     def review(self, status: TargetStatus, nowork_at: float) -> int:
         """Update `is_due` after an answer; return how many jobs to release."""
-        target, now = status.target, status.answer.at
+        target = status.target
+        now = status.answer.at
         pause = min(target.backoff_max_seconds, max(0.0, nowork_at - self._set_aside_since))
         self.is_due = now >= nowork_at + pause
         if nowork_at > self._released_at:
@@ -110,7 +114,8 @@ class Retries(msgspec.Struct):
         is_quiet = now > since + status.look_seconds + 2 * target.work_seconds
         if status.needs_probe or not (is_quiet and has_found_work(status, since)):
             return 0
-        self._released_at, self._released = now, min(status.jobs_set_aside, RELEASED_PER_JOB * self._released)
+        self._released_at = now
+        self._released = min(status.jobs_set_aside, RELEASED_PER_JOB * self._released)
         return self._released
 
 

@@ -67,11 +67,13 @@ class SpareCount(msgspec.Struct):
         A host that `is_fit` does not rely on those that are not. While jobs wait, their machines may only be
         slow, so it adds just one.
         """
-        target, counted = status.target, status.demand.waiting
+        target = status.target
+        counted = status.demand.waiting
         waiting = min(counted, max(0, counted - status.jobs_set_aside) + self.retried)
         if not waiting or waiting < self._waiting or self.stuck_since == math.inf:
             self.stuck_since = now if waiting else math.inf
-        self.stuck_since, self._waiting = max(self.stuck_since, status.proof_at or -math.inf), waiting
+        self.stuck_since = max(self.stuck_since, status.proof_at or -math.inf)
+        self._waiting = waiting
         each = target.slots_each
         # Machines that have taken a job since the answer may have taken one that it did not count.
         spare = max(0, min(status.jobs_unproven, jobs_expected - waiting)) // each

@@ -39,20 +39,27 @@ class AwaitedRoom(msgspec.Struct):
 
     def reset(self) -> None:
         self.try_again(math.inf)
-        self.patience_seconds, self.rounds, self._others = math.inf, 0, {}
+        self.patience_seconds = math.inf
+        self.rounds = 0
+        self._others = {}
 
     def try_again(self, at: float) -> None:
-        self.has_turn, self.processors, self.asked_at, self.due = False, 0, None, at
+        self.has_turn = False
+        self.processors = 0
+        self.asked_at = None
+        self.due = at
         self.is_guess = self.is_firm = False
 
     def note_asked(self, now: float, until: float, *, is_guess: bool) -> None:
         """Await the room of machines that were just asked. After earlier requests, the time doubles."""
         self.asked_at = now if self.asked_at is None else self.asked_at
         self.until = self.due = max(until, now + min(now - self.asked_at, placement.REST_SECONDS))
-        self.last_asked_at, self.is_guess = now, is_guess
+        self.last_asked_at = now
+        self.is_guess = is_guess
 
     def follow_others(self, reports: Iterable[TargetReport], now: float) -> None:
-        before, self._others = self._others, {}
+        before = self._others
+        self._others = {}
         for one in reports:
             if processors := one.row.processors_awaited:
                 was, since = before.get(one.factory, (0, now))
@@ -73,7 +80,8 @@ class AwaitedRoom(msgspec.Struct):
             if asks_again and not has_room:
                 waited = now - (self.asked_at or now)
                 rest = min(placement.PATIENCE_SECONDS_MAX, waited * (2 ** min(self.rounds, 30) - 1))
-            self.rest_until, self.rounds = now + rest, self.rounds + 1
+            self.rest_until = now + rest
+            self.rounds = self.rounds + 1
             self.try_again(self.rest_until)
         else:
             self.due = min(self.due, now + placement.PATIENCE_SECONDS) if has_room else self.until

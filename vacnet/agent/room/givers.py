@@ -113,7 +113,8 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
     @cached_property
     def spare(self) -> list[Leaver]:
         """This host's spare machines of other targets."""
-        now, givers = self.check.now, (one for one in self.with_unused if one is not self.taker)
+        now = self.check.now
+        givers = (one for one in self.with_unused if one is not self.taker)
         return [
             (giver, one)
             for giver in givers
@@ -186,14 +187,16 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
 
     def fitting(self, leavers: Sequence[Leaver]) -> int:
         """Return how many of the taker's machines fit once these have gone."""
-        room, gone = self.room_without(leavers), (one for _, one in leavers)
+        room = self.room_without(leavers)
+        gone = (one for _, one in leavers)
         return self.check.capacity.machines_that_fit(self.taker, room, gone, self.check.now)
 
     # --- the choice -------------------------------------------------------------------------------------
 
     def choose(self, needed: int, for_idle: int) -> Leavers:
         """Return the fewest machines that make room for so many, or idle ones for up to `for_idle`."""
-        definition, now = self.taker.definition, self.check.now
+        definition = self.taker.definition
+        now = self.check.now
         allowed = math.inf
         if most := definition.max_machines_per_factory:
             allowed = most - self.taker.local.counts(now).unfinished
@@ -253,14 +256,16 @@ class _Choice(msgspec.Struct):
 
     def _left(self, giver: ScheduledTarget) -> Standing:
         """Return how a target stands without its chosen machines."""
-        resource, standings = self._resource_of(giver), self.givers.standings
+        resource = self._resource_of(giver)
+        standings = self.givers.standings
         left = copy(standings.of(resource)[giver.name])
         left.has -= sum(standings.work_of(one, resource) for other, one in self.chosen if other is giver)
         return left
 
     def by_share(self, count: int) -> None:
         """Choose the fewest. Targets whose machines have not left in time are asked last."""
-        givers, candidates = self.givers, list(self.willing)
+        givers = self.givers
+        candidates = list(self.willing)
         slow = {
             other.name for other, one in givers.machines if one.leave_by is not None and not one.is_leaving
         }
@@ -274,12 +279,16 @@ class _Choice(msgspec.Struct):
 
     def _gives(self, giver: ScheduledTarget, machine: OwnMachine, coming: int) -> bool:
         """Return whether a target gives up a machine to the taker, which has so many `coming`."""
-        givers, taker, rules = self.givers, self.givers.taker, self.givers.rules
+        givers = self.givers
+        taker = self.givers.taker
+        rules = self.givers.rules
         gone = givers.standings.asked[giver.name] + sum(other is giver for other, _ in self.chosen)
         if machine.is_serving and rules.shares_resources and giver.status.workers - gone <= 1:
             return False  # the last one goes only by turns
-        resource, left = self._resource_of(giver), self._left(giver)
-        standings, work = givers.standings.of(resource), givers.standings.work_of(machine, resource)
+        resource = self._resource_of(giver)
+        left = self._left(giver)
+        standings = givers.standings.of(resource)
+        work = givers.standings.work_of(machine, resource)
         soon = copy(standings[taker.name])
         elsewhere = taker.status.processors_awaited / taker.definition.min_processors
         soon.has = (0.0 if givers.takes_turns else soon.has) + (elsewhere + coming) * soon.size
@@ -308,12 +317,15 @@ class _Choice(msgspec.Struct):
         return self.room_for > 0
 
     def _slice_end(self, giver: ScheduledTarget, machine: OwnMachine) -> float:
-        givers, taker, resource = self.givers, self.givers.taker, self._resource_of(giver)
+        givers = self.givers
+        taker = self.givers.taker
+        resource = self._resource_of(giver)
         if not (machine.is_serving or taker.demand.is_known) or not giver.rollout.is_replaceable(
             machine, givers.check.now
         ):
             return math.inf
-        party, turns = givers.standings.party(giver, resource), givers.standings.round_of(givers.resource)
+        party = givers.standings.party(giver, resource)
+        turns = givers.standings.round_of(givers.resource)
         overdue_at = taker.starvation.waits_from + max(turns.longest_rest, turns.longest_wait)
         first_start = FIRST_START_SECONDS if giver.space.source.may_be_starting else 0.0
         earliest = machine.created_at + max(party.shortest_slice, first_start)

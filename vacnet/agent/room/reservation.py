@@ -66,7 +66,8 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
 
     def quota(self, target: ScheduledTarget) -> Quota:
         """Return how many machines of a target the whole space may keep room for."""
-        status, settings = target.space.status, self.capacity.host.settings
+        status = target.space.status
+        settings = self.capacity.host.settings
         startable = placement.startable(status, self.space_processors, settings.factory)
         quota = Quota(
             target=target.name,
@@ -93,7 +94,8 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
 
         Beyond the share, the one would be asked to leave again, and the other would never be asked.
         """
-        status, machines = target.space.status, list(self.capacity.machines())
+        status = target.space.status
+        machines = list(self.capacity.machines())
         workers = [one for one in machines if one.target.is_long_running]
         if status.workers or not (workers and status.machines_running):
             return status.workers > 0
@@ -132,7 +134,8 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
         return self.capacity.room_in(target, self.now)
 
     def _demand(self, check: StartCheck, *, able_here: bool) -> RoomDemand:
-        target, status = check.target, check.target.space.status
+        target = check.target
+        status = check.target.space.status
         others = [self.capacity.targets[name] for name in self.large if name != target.name]
         others_first = any(other.reservation.processors for other in others)
         if status.state is WindowState.PROBING:

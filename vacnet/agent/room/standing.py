@@ -118,9 +118,14 @@ class Standings(msgspec.Struct, dict=True):
 
     def _work_out(self, resource: Resource) -> dict[str, Standing]:
         """Divide a resource. Of any but processors, the space has as much as machines use now."""
-        contenders, demands, sizes, minimums, in_use = [], {}, {}, {}, 0.0
+        contenders = []
+        demands = {}
+        sizes = {}
+        minimums = {}
+        in_use = 0.0
         for name, target in self.targets.items():
-            status, definition = target.space.status, target.definition
+            status = target.space.status
+            definition = target.definition
             rate = _per_processor(resource, target)
             contender = target.contender(-status.work_leaving)
             contenders.append(replace(contender, running=rate * contender.running))

@@ -39,20 +39,25 @@ class Starvation(msgspec.Struct):
 
     def follow(self, status: TargetStatus, now: float, *, may_have_work: bool) -> None:
         """Follow the target's status. Workers that were asked to leave take no jobs, and do not count."""
-        demand, machines = status.demand, status.machines_running + status.machines_starting
+        demand = status.demand
+        machines = status.machines_running + status.machines_starting
         has_machine = (status.workers if status.target.is_long_running else machines) > 0
         set_aside = max(status.jobs_set_aside, demand.set_aside)
         has_jobs = demand.waiting > set_aside if demand.is_known else may_have_work
         if has_machine or not has_jobs:
-            self.since, self.waits_from, self.rest_until = math.inf, math.inf, -math.inf
+            self.since = math.inf
+            self.waits_from = math.inf
+            self.rest_until = -math.inf
         elif not self.is_starved:
             self.since = self.waits_from = self.explained_until = now
             self._has_lost_machine = self._had_machine
         elif self._had_leavers:
             self.waits_from = min(now, self.since + WAIT_SECONDS)
         if has_machine and self.next_slice_seconds:
-            self.slice_until, self.next_slice_seconds = now + self.next_slice_seconds, 0.0
-        self._had_machine, self._had_leavers = has_machine, machines > status.machines_silent
+            self.slice_until = now + self.next_slice_seconds
+            self.next_slice_seconds = 0.0
+        self._had_machine = has_machine
+        self._had_leavers = machines > status.machines_silent
 
     def set_times(self, rest_seconds: float, explained_seconds: float) -> None:
         """Take the times of the present round. Only a target that has had its turn rests."""

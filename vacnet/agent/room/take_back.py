@@ -89,7 +89,8 @@ class TakeBack(msgspec.Struct, dict=True):
         self.due = min(self.due, room.due)
 
     def _make_room(self, target: ScheduledTarget, givers: Givers, short: int) -> Iterator[Request]:
-        room, now = target.awaited, self.now
+        room = target.awaited
+        now = self.now
         if now < self._busy_until and not room.has_turn:
             room.due = self._busy_until
             return
@@ -102,17 +103,22 @@ class TakeBack(msgspec.Struct, dict=True):
             at = (now // RETRY_SECONDS + 1) * RETRY_SECONDS
             room.try_again(at if givers.is_urgent else now + placement.SPREAD_SECONDS_MAX)
         elif room.processors:
-            room.processors, room.is_firm = processors, givers.resource is not Resource.PROCESSORS
+            room.processors = processors
+            room.is_firm = givers.resource is not Resource.PROCESSORS
             yield from self._ask(target, leavers, givers.resource)
         elif room.has_turn:
-            room.processors, room.due = processors, now + target.definition.claim_wait_seconds
+            room.processors = processors
+            room.due = now + target.definition.claim_wait_seconds
             self.capacity.admit(target)
         else:
-            room.has_turn, room.due = True, now + self._wait_seconds(target, givers, leavers)
+            room.has_turn = True
+            room.due = now + self._wait_seconds(target, givers, leavers)
 
     def _await_room(self, target: ScheduledTarget, givers: Givers, short: int) -> Iterator[Request]:
         """Keep the room. Ask more machines if they are idle, or if the first were not and it is urgent."""
-        room, now, has_room = target.awaited, self.now, givers.check.fits
+        room = target.awaited
+        now = self.now
+        has_room = givers.check.fits
         is_overdue = givers.is_urgent and now >= room.until
         if not has_room and (is_overdue or room.is_guess or givers.idle):
             if now >= room.last_asked_at + GUESS_SECONDS or is_overdue:
@@ -173,7 +179,9 @@ class TakeBack(msgspec.Struct, dict=True):
 
     def _needed(self, target: ScheduledTarget, short: int, patience_seconds: float) -> int:
         """Return for how many machines there is no room anywhere, and no other host goes first to make it."""
-        status, factory, room = target.space.status, self.capacity.host.settings.factory, target.awaited
+        status = target.space.status
+        factory = self.capacity.host.settings.factory
+        room = target.awaited
         awaiting = room.others_since(self.now - patience_seconds - target.definition.claim_wait_seconds)
         if room.processors:  # those that await room for as long as we do go by priority
             own = tickets.priority(target.name, status.window, factory, TICKETS)

@@ -95,7 +95,8 @@ class Activity(msgspec.Struct):
         return not self.is_faulty, self.state is not WorkerState.SILENT, self.is_busy
 
     def check(self, verdict: WorkerChecked, now: float) -> None:
-        self.is_checked, self.passes_check = True, verdict.is_healthy
+        self.is_checked = True
+        self.passes_check = verdict.is_healthy
         self.is_unhealthy = verdict.is_healthy is False and not verdict.by_image
         self.has_passed |= bool(verdict.is_healthy)
         self._note_fault(now)
@@ -104,7 +105,8 @@ class Activity(msgspec.Struct):
         self.faulty_since = min(self.faulty_since, now) if self.is_faulty else math.inf
 
     def read(self, report: WorkerReport | None, queue: Waiting, now: float) -> None:
-        last, self.report = self.report, report
+        last = self.report
+        self.report = report
         if report is None or last is None or _may_be_working(last, report):
             self.progress_at = now
         is_quiet = report and last and not report.running and report.done == last.done
@@ -118,11 +120,14 @@ class Activity(msgspec.Struct):
 
     def forget(self) -> None:
         """Let the next missing report count at once."""
-        self._heard_at, self._freed_at, self.is_occupied = -math.inf, -math.inf, False
+        self._heard_at = -math.inf
+        self._freed_at = -math.inf
+        self.is_occupied = False
 
     def _follow_use(self, now: float) -> None:
         if self.report:
-            self.is_busy, self._heard_at = self.report.running > 0 or self.report.is_silent, now
+            self.is_busy = self.report.running > 0 or self.report.is_silent
+            self._heard_at = now
         elif now >= self._heard_at + UNREAD_SECONDS:
             self.is_busy = False
         if not self.is_busy:

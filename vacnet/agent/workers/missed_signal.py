@@ -23,7 +23,9 @@ class SignalWatch(msgspec.Struct):
     def read(self, report: WorkerReport, now: float) -> None:
         # The programs of a script get the signal in turn, and a kill would cut the jobs of all.
         if report.programs > 1:
-            self.is_missed, self._due_at, self._done_limit = False, math.inf, math.inf
+            self.is_missed = False
+            self._due_at = math.inf
+            self._done_limit = math.inf
             return
         self._due_at = min(self._due_at, now + SIGNAL_SECONDS)
         if now >= self._due_at and report.done is not None:

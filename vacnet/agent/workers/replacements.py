@@ -17,7 +17,8 @@ from vacnet.gossip.worker_rows import Replaced
 
 GAP_SECONDS = 20.0
 """The least time between two replacements: all rows then speak of the newer one."""
-BACK_OFF_SECONDS, BACK_OFF_SECONDS_MAX = 300.0, 3600.0
+BACK_OFF_SECONDS = 300.0
+BACK_OFF_SECONDS_MAX = 3600.0
 REMEMBERED_SECONDS = 2 * BACK_OFF_SECONDS_MAX
 YOUNG_SECONDS = 600.0
 """A successor that turns faulty later than this says nothing about its replacement."""
@@ -63,7 +64,8 @@ class Replacements(msgspec.Struct):
     def _note(self, at: float, replaced: Replaced) -> None:
         if at >= self._last_at + REMEMBERED_SECONDS:
             self._first_at = at
-        self._last_at, self._last = at, replaced
+        self._last_at = at
+        self._last = replaced
         self._successor_works = self._has_helped = False
 
     @property

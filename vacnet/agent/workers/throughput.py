@@ -7,7 +7,8 @@ from collections import deque
 
 import msgspec
 
-MINUTE, HOUR = 60.0, 3600.0
+MINUTE = 60.0
+HOUR = 3600.0
 STEPS = 60
 """Counts are merged into so many parts of their period, so memory does not grow with the jobs."""
 SHORTEST_SECONDS = 10.0
@@ -50,7 +51,8 @@ class Throughput(msgspec.Struct):
 
     def add(self, done: int, failed: int | None, now: float) -> None:
         """Count jobs. After a `lose_track`, those that ended meanwhile belong to no minute."""
-        is_tracked, self._since = self._since < math.inf, min(self._since, now)
+        is_tracked = self._since < math.inf
+        self._since = min(self._since, now)
         self.done_total = (self.done_total or 0) + done
         self._done.add(done if is_tracked and self._since < now else 0, now)
         if failed is not None:
@@ -64,7 +66,9 @@ class Throughput(msgspec.Struct):
             self._since = -math.inf
 
     def lose_track(self) -> None:
-        self._since, self._done, self._failed = math.inf, RecentCount(MINUTE), RecentCount(MINUTE)
+        self._since = math.inf
+        self._done = RecentCount(MINUTE)
+        self._failed = RecentCount(MINUTE)
 
     def rates(self, now: float) -> tuple[int | None, int | None, int | None]:
         """Return the jobs done and failed in a minute, and those failed in an hour."""

@@ -48,7 +48,8 @@ class WorkerWatch(msgspec.Struct):
 
     def read_reports(self, event: WorkersReported, space: SpaceTarget, now: float) -> bool:
         """Follow the reports; return whether a worker may have to leave because of them."""
-        local, reports = space.local, {one.uuid: one for one in event.reports or ()}
+        local = space.local
+        reports = {one.uuid: one for one in event.reports or ()}
         since = space.backlog.since if space.status.demand.waiting else math.inf
         waiting = Waiting(since, space.status.answer.asked_at, event.held_seconds)
         machines = local.unfinished()
@@ -85,8 +86,10 @@ class WorkerWatch(msgspec.Struct):
 
     def read_answer(self, answer: QueueAnswered, work_seconds: float, now: float) -> None:
         """Follow an answer that this factory got."""
-        last, counters = self._counters, answer.counters
-        self._counters, self._oldest_seconds = counters, answer.oldest_seconds
+        last = self._counters
+        counters = answer.counters
+        self._counters = counters
+        self._oldest_seconds = answer.oldest_seconds
         has_news = counters is not None or answer.oldest_seconds is not None
         self._answer_valid_until = now + VALID_PERIODS * work_seconds if has_news else math.inf
         if counters:
@@ -97,13 +100,16 @@ class WorkerWatch(msgspec.Struct):
     def expire(self, space: SpaceTarget, now: float) -> None:
         """Forget news that has ceased to come."""
         if now >= self._answer_valid_until:  # another factory polls now
-            self._counters, self._oldest_seconds, self._answer_valid_until = None, None, math.inf
+            self._counters = None
+            self._oldest_seconds = None
+            self._answer_valid_until = math.inf
             self.of_queue.lose_track()
         if now >= self._valid_until:
             for machine in space.local.unfinished():
                 machine.activity.forget()
             self.read_reports(WorkersReported(space.local.target.name, ()), space, now)
-            self._valid_until, self.is_readable = math.inf, False
+            self._valid_until = math.inf
+            self.is_readable = False
 
     def next_change(self, now: float) -> float:
         """Return when `expire` is due, or the row changes although no news comes."""

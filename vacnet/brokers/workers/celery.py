@@ -78,12 +78,14 @@ class CeleryHeartbeats(Source):
         self._fetched_wall = time.time()
 
     async def _read(self, machines: Machines) -> Reading:
-        since_wall, self._fetched_wall = self._fetched_wall, time.time()
+        since_wall = self._fetched_wall
+        self._fetched_wall = time.time()
         if not self.wants_results:
             self._results.close()
         # These come first, so that the sender of each has been heard going online.
         task_events = await self._results.fetch() if self.wants_results else []
-        messages, now = await self._subscription.fetch(), time.monotonic()
+        messages = await self._subscription.fetch()
+        now = time.monotonic()
         heard = self._heard = {key: last for key, last in self._heard.items() if key[0] in machines}
         for beat in filter(None, map(_parse_heartbeat, messages)):
             uuid = beat.find_machine(machines, since_wall)
@@ -112,7 +114,8 @@ class _HeldMessages:
 
     def __init__(self, queue: Queue) -> None:
         self.next_read_at = -math.inf
-        self._prefix, self._marks = queue.prefix, separators(queue)
+        self._prefix = queue.prefix
+        self._marks = separators(queue)
         self._entries = Entries(f"{queue.prefix}unacked", Unacknowledged)
         self._unread_until = -math.inf
         self._since: dict[Route | None, float] = {}
@@ -124,7 +127,8 @@ class _HeldMessages:
         return max(0.0, time.time() - min(self._since.get(route, math.inf) for route in routes))
 
     async def read(self, run: Run) -> None:
-        index, before = f"{self._prefix}unacked_index", time.time() - HELD_SECONDS
+        index = f"{self._prefix}unacked_index"
+        before = time.time() - HELD_SECONDS
         (reply,) = await run(("ZRANGEBYSCORE", index, 0, before, "WITHSCORES", "LIMIT", 0, READ_MAX))
         delivered = scored(reply)
         self._since = await self._by_route(run, delivered) if delivered else {}

@@ -78,7 +78,8 @@ async def _has_workers(queue: Queue, server: Server, ca_file: str) -> bool:
 
 async def why_priorities_hidden(queue: Queue, server: Server, ca_file: str) -> Problem | None:
     """Compare `sep` with the queues' bindings, which by default are a name, `sep` twice, and that name."""
-    names, found = queue.names(), set[str]()
+    names = queue.names()
+    found = set[str]()
     with suppress(RedisError, ProblemError, OSError):
         async with asyncio.timeout(TIMEOUT_SECONDS):
             asked = (("SRANDMEMBER", f"{queue.prefix}_kombu.binding.{name}", BINDINGS_MAX) for name in names)

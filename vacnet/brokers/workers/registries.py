@@ -61,7 +61,8 @@ class _Registry(Source):
                 self._own[member] = uuid
         programs = await self._programs(listed)
         # A hash that has expired comes back if its worker was only frozen, but not if another took its place.
-        found, served = {one.key for one in programs}, {one.machine for one in programs}
+        found = {one.key for one in programs}
+        served = {one.machine for one in programs}
         self._own = {
             member: uuid for member, uuid in self._own.items() if _key(member) in found or uuid not in served
         }
@@ -88,7 +89,9 @@ class _Registry(Source):
 class RqWorkers(_Registry):
     """A hash expires 90 s after a busy worker has stopped renewing it, and 8 minutes after an idle one."""
 
-    usual_prefix, set_name, identity_fields = "rq", "workers", ("hostname", "pid", "birth")
+    usual_prefix = "rq"
+    set_name = "workers"
+    identity_fields = ("hostname", "pid", "birth")
     _FIELDS = ("state", "successful_job_count", "failed_job_count")
 
     def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
@@ -110,7 +113,9 @@ class RqWorkers(_Registry):
             ("EXISTS", f"{self._prefix}suspended"),  # a worker that waits for a job does not notice it
             *(self._ask(member, *(self._FIELDS if member in listed else unlisted)) for member, _ in own),
         )
-        programs, was_busy, self._busy = [], self._busy, set()
+        programs = []
+        was_busy = self._busy
+        self._busy = set()
         for (member, uuid), fields in zip(own, replies, strict=True):
             state, good, bad, *more = fields
             if state == b"busy" or (state is None and member in was_busy):
@@ -118,7 +123,8 @@ class RqWorkers(_Registry):
             if not any(fields):
                 continue
             failed = decode_counter(bad)
-            running, done = int(member in self._busy), decode_counter(good) + failed
+            running = int(member in self._busy)
+            done = decode_counter(good) + failed
             program = Program(uuid, _key(member), running, done, failed, is_paused=bool(is_suspended))
             if more and more[-1]:
                 del self._own[member]
@@ -130,7 +136,8 @@ class RqWorkers(_Registry):
 class SidekiqProcesses(_Registry):
     """A process counts no jobs of its own, and its hash is as old as its last beat."""
 
-    set_name, identity_fields = "processes", ("info",)
+    set_name = "processes"
+    identity_fields = ("info",)
 
     def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
         super().__init__(queue, server, ca_file)
@@ -146,13 +153,16 @@ class SidekiqProcesses(_Registry):
     async def _programs(self, listed: Collection[bytes]) -> list[Program]:
         own = [(member, uuid) for member, uuid in self._own.items() if member in listed]
         replies = await self._run(*(self._ask(member, "busy", "beat", "quiet") for member, _ in own))
-        before, self._beats, now = self._beats, {}, time.monotonic()
+        before = self._beats
+        self._beats = {}
+        now = time.monotonic()
         programs = []
         for (member, uuid), (busy, beat, quiet) in zip(own, replies, strict=True):
             if beat:
                 last = before.get(member)
                 _, seen_at = self._beats[member] = last if last and last[0] == beat else (beat, now)
-                is_silent, is_paused = now > seen_at + BEAT_SECONDS_MAX, quiet in {b"true", b"1"}
+                is_silent = now > seen_at + BEAT_SECONDS_MAX
+                is_paused = quiet in {b"true", b"1"}
                 programs.append(
                     Program(uuid, _key(member), decode_counter(busy), None, None, is_silent, is_paused)
                 )

@@ -36,7 +36,9 @@ class Source(ABC):
         self.problem: Problem | None = None
         self.wants_results = False
         """Whether `read` also gets the results of jobs where that is costly."""
-        self._prefix, self._server, self._ca_file = queue.prefix, server, ca_file
+        self._prefix = queue.prefix
+        self._server = server
+        self._ca_file = ca_file
         self._pipeline: RedisPipeline | None = None
         self._retry_at = -math.inf
         """When the next attempt after the last failure was due."""
@@ -52,10 +54,12 @@ class Source(ABC):
             return
         try:
             async with asyncio.timeout(TIMEOUT_SECONDS):
-                self.reading, self.problem = await self._read(machines), None
+                self.reading = await self._read(machines)
+                self.problem = None
         except Exception as error:  # noqa: BLE001 (libraries raise anything if a server answers nonsense)
             problem = (refusal(error) if isinstance(error, RedisError) else None) or explain(error)
-            self.reading, self.problem = None, problem
+            self.reading = None
+            self.problem = problem
             self._retry_at = time.monotonic() + (RECONNECT_SECONDS if problem.code in REFUSALS else 0.0)
             await self.close()
 
@@ -69,7 +73,8 @@ class Source(ABC):
 
     async def close(self) -> None:
         """Drop the connections. `read` connects again."""
-        pipeline, self._pipeline = self._pipeline, None
+        pipeline = self._pipeline
+        self._pipeline = None
         if pipeline:
             await pipeline.leave(self)
 

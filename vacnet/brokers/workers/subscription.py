@@ -42,7 +42,9 @@ class _Subscribed:
 
     async def drain(self) -> list[bytes]:
         """Return the messages before the answer to a `PING`, which also shows that the connection works."""
-        link, unread, searched = self.redis.link, self._unread, 0
+        link = self.redis.link
+        unread = self._unread
+        searched = 0
         link.renew_limit()
         link.set_reading(is_on=True)
         await self.redis.send(("PING", self._mark))
@@ -67,7 +69,8 @@ class Subscription:
         """With `samples`, too many messages are no error: `fetch` then returns only the first ones."""
         self._make_link = partial(make_link, server, ca_file)
         self._files = HangSafeReader()
-        self._channels, self._samples = channels, samples
+        self._channels = channels
+        self._samples = samples
         self._current: _Subscribed | None = None
 
     async def fetch(self) -> list[bytes]:

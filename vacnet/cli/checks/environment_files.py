@@ -20,7 +20,8 @@ async def check_environment_file(target: Target) -> list[FileProblem]:
     """Return a warning at each such line. It does not name the target, because several may share the file."""
 
     def check() -> list[FileProblem]:
-        problems, known = [], set(known_to_file(target))
+        problems = []
+        known = set(known_to_file(target))
         for path, data in (load_file(target, name) for name in target.environment_files):
             found = islice(find_differences(data, known), LINES_MAX)
             problems += [FileProblem.at(Place(str(path), line), "", one, fatal=False) for line, one in found]

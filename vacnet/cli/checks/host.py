@@ -117,7 +117,8 @@ def _check_limits(host: InspectedHost) -> Iterator[Finding]:
 
 def _may_use_engines(host: InspectedHost) -> bool:
     """Return whether anything but processes may run here. A pipe may bring any kind of machine."""
-    settings, models = host.settings, {one.machine_model for one in host.settings.targets}
+    settings = host.settings
+    models = {one.machine_model for one in host.settings.targets}
     has_only_processes = models == {Model.PROCESS} and not settings.pipes
     return not (settings.openstack.cloud or has_only_processes)
 
@@ -125,7 +126,8 @@ def _may_use_engines(host: InspectedHost) -> bool:
 def _check_kvm(host: InspectedHost) -> Iterator[Finding]:
     if not any(target.machine_model in LibvirtDriver.models for target in host.settings.targets):
         return
-    found, wanted = inspect_kvm(None, frozenset(), "", host.root), host.settings.libvirt.domain_type
+    found = inspect_kvm(None, frozenset(), "", host.root)
+    wanted = host.settings.libvirt.domain_type
     if problem := found.missing_kvm:
         effect = "cannot start" if wanted == KVM else "are emulated, which is slow"
         if wanted != QEMU:
@@ -183,7 +185,8 @@ def _check_memory(host: InspectedHost) -> Iterator[Finding]:
     if not (total := total_memory(host.root)):
         return
     factory = host.settings.factory
-    offered, automatic = offered_memory(factory, host.root), automatic_memory(factory, total)
+    offered = offered_memory(factory, host.root)
+    automatic = automatic_memory(factory, total)
     use_auto = f'set memory = "{AUTO}" in [factory] to offer {size(automatic)}'
     if offered > total * MEMORY_PROMISED_MAX:
         lower = f"lower memory_per_processor in [factory] to less than {size(total)}"
@@ -224,7 +227,8 @@ def _check_disk(host: InspectedHost) -> Iterator[Finding]:
     if "noexec" in options and not host.settings.openstack.cloud:
         text = f"{state} is mounted with noexec, so processes and containers cannot run their user_data"
         yield bad("disk.noexec", text, move)
-    free, needed = shutil.disk_usage(existing).free, host.settings.factory.disk_free_bytes_min
+    free = shutil.disk_usage(existing).free
+    needed = host.settings.factory.disk_free_bytes_min
     delete = "delete files on this disk that are not vacnet's"
     if free < needed:
         text = f"{state} has {size(free)} free, but machines need at least {size(needed)} to start"
@@ -365,7 +369,8 @@ NEIGHBOURS_FRACTION_MAX = 0.7
 
 def _check_neighbours(host: InspectedHost) -> Iterator[Finding]:
     """Check the neighbour table: with over a thousand hosts in one network it can overflow."""
-    known, maximum = len(host.read("proc/net/arp").splitlines()) - 1, int(host.read(NEIGHBOURS) or 0)
+    known = len(host.read("proc/net/arp").splitlines()) - 1
+    maximum = int(host.read(NEIGHBOURS) or 0)
     if maximum and known > NEIGHBOURS_FRACTION_MAX * maximum:
         values = " ".join(f"net.ipv4.neigh.default.gc_thresh{n}={8192 * 2**n}" for n in (1, 2, 3))
         yield warning(

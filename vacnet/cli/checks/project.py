@@ -68,7 +68,8 @@ def project_problems(
         return at_setting(settings, key, problem, cloud_place)
 
     async def check(cloud: Cloud) -> list[FileProblem]:
-        quota, flavors = await read_quota(cloud), await list_flavors(cloud, settings.openstack.flavors)
+        quota = await read_quota(cloud)
+        flavors = await list_flavors(cloud, settings.openstack.flavors)
         found = [at(f"{KEY}.{key}", problem) async for key, problem in _check_names(cloud, settings, flavors)]
         chooser = Chooser.for_empty_project(flavors, quota.limit_unless_zero(), settings.openstack)
         results = [(one, await _check_target(cloud, settings, one, chooser)) for one in targets]
@@ -158,11 +159,13 @@ async def _check_target(
     """Return why a target's machines could not start or would waste cores, and the option to blame."""
     if problem := why_unfit(target, settings.openstack):
         return "", problem
-    needs, doubt = Needs.of(target, target.min_processors), None
+    needs = Needs.of(target, target.min_processors)
+    doubt = None
     is_vm = not is_container(target)
     booted = target if is_vm else Target(name=target.name, root_image=settings.openstack.container_image)
     if booted.root_image.startswith(PROJECT_IMAGE):
-        name, project = booted.root_image.removeprefix(PROJECT_IMAGE), cloud.login.scope.project
+        name = booted.root_image.removeprefix(PROJECT_IMAGE)
+        project = cloud.login.scope.project
         try:
             check_unpinned(booted)
             image = choose_image(booted, await find_named(cloud, name), project, settings.pipes)
@@ -251,7 +254,8 @@ def _describe_orphans(settings: Settings, why: str, servers: Sequence[Server]) -
     file = f"OS_CLIENT_CONFIG_FILE={shlex.quote(given.clouds_file)} " if given.clouds_file else ""
     ids = sorted(server.id for server in servers)
     command = file + shlex.join(["openstack", "--os-cloud", given.cloud, "server", "delete", *ids])
-    cores, running = sum(server.cores for server in servers), sum(server.running for server in servers)
+    cores = sum(server.cores for server in servers)
+    running = sum(server.running for server in servers)
     return warning(
         "project.orphans",
         f"{why}, and has {plural(len(servers), 'server')} with {plural(cores, 'core')} ({running} running)",

@@ -29,7 +29,8 @@ def check_services(settings: Settings) -> Iterator[FileProblem]:
             told = with_effect(problem, "this target's machines will not start here")
             yield at_setting(settings, f"targets.{target.name}.{option}", told, target.places.get(option))
     for target, problem in _find_unreachable_mirrors(settings):
-        key, place = f"targets.{target.name}.registry_mirror", target.places.get("registry_mirror")
+        key = f"targets.{target.name}.registry_mirror"
+        place = target.places.get("registry_mirror")
         yield at_setting(settings, key, problem, place)
 
 

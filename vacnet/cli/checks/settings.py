@@ -163,7 +163,8 @@ def _check_accounting(settings: Settings) -> Iterator[FileProblem]:
 
 
 def _process_users(settings: Settings) -> Iterator[FileProblem]:
-    targets, name = _targets_with(settings, *OWN_USER_MODELS), settings.process.process_user
+    targets = _targets_with(settings, *OWN_USER_MODELS)
+    name = settings.process.process_user
     if name and not all(target.process_user for target in targets) and (problem := _check_user(name)):
         yield at_setting(settings, "runtimes.process.process_user", problem)
     for target in targets:
@@ -306,7 +307,8 @@ def _offers_to_processes(settings: Settings, targets: list[Target]) -> dict[str,
 
 def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
     targets = [target for target in settings.targets if target.mounts]
-    files, offers = HangSafeReader(), _offers_to_processes(settings, targets)
+    files = HangSafeReader()
+    offers = _offers_to_processes(settings, targets)
     checks = (check_mounts(one, offers.get(one.name), files, settings.docker) for one in targets)
     for target, found in zip(targets, _gather(checks), strict=True):
         yield from (at_target(target, "mounts", problem) for problem in found)
@@ -314,7 +316,8 @@ def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
 
 def _check_programs(settings: Settings) -> Iterator[FileProblem]:
     targets = list(filter(has_launch, settings.targets))
-    offers, state = _offers_to_processes(settings, targets), Path(settings.state_directory)
+    offers = _offers_to_processes(settings, targets)
+    state = Path(settings.state_directory)
     checks = (check_program(one, offers.get(one.name), state) for one in targets)
     for target, found in zip(targets, _gather(checks), strict=True):
         yield from (at_target(target, option, problem) for option, problem in found)
@@ -418,7 +421,8 @@ def _check_images(settings: Settings) -> Iterator[FileProblem]:
 
 def _check_image(target: Target, settings: Settings) -> Problem | None:
     """Return what is wrong with an image file, or with an image address that is not secure."""
-    name, is_project = target.root_image, bool(settings.openstack.cloud)
+    name = target.root_image
+    is_project = bool(settings.openstack.cloud)
     if name.startswith(("docker://", PROJECT_IMAGE) if is_project else "docker://"):  # checked elsewhere
         return None
     if name and is_local(name):

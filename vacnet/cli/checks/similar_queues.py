@@ -81,7 +81,8 @@ async def _search(
 ) -> list[tuple[Target, Problem]]:
     from vacnet.brokers.search import find_queues  # late: most sites need no client
 
-    queue, server = idle[0].queue, idle[0].server
+    queue = idle[0].queue
+    server = idle[0].server
     # Hosts are not compared, because one broker may have several names.
     known = [
         one.queue
@@ -119,11 +120,14 @@ async def _unserved_jobs(beside: Counted, other: QueueName, ca_file: str) -> int
 
 
 def _describe(target: Target, other: QueueName, waiting: int) -> Problem:
-    name, own = json.dumps(other.name), ", ".join(target.queue.name if target.queue else ())
-    which, setting = name, f"name = {name}"
+    name = json.dumps(other.name)
+    own = ", ".join(target.queue.name if target.queue else ())
+    which = name
+    setting = f"name = {name}"
     if other.prefix is not None:
         prefix = f"prefix = {json.dumps(other.prefix)}" if other.prefix else "no prefix"
-        which, setting = f"{name} (with {prefix})", f"{setting} and {prefix}"
+        which = f"{name} (with {prefix})"
+        setting = f"{setting} and {prefix}"
     text = (
         f"the queue {which} has {plural(waiting, 'waiting job')}, but no target counts it, "
         f"and this target's queue ({own}) is empty"

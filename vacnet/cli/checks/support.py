@@ -102,7 +102,9 @@ def _write_archive(path: Path, bodies: Mapping[str, bytes]) -> None:
     with os.fdopen(descriptor, "wb") as raw, tarfile.open(fileobj=raw, mode="w:gz") as archive:
         for name, body in bodies.items():
             member = tarfile.TarInfo(f"{folder}/{name}")
-            member.size, member.mode, member.mtime = len(body), 0o600, int(time.time())
+            member.size = len(body)
+            member.mode = 0o600
+            member.mtime = int(time.time())
             archive.addfile(member, io.BytesIO(body))
 
 

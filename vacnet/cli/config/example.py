@@ -67,7 +67,8 @@ def example(
     if not name and not as_json:
         print("\n".join(examples()))
         return
-    source, config = _find(name), config.absolute()
+    source = _find(name)
+    config = config.absolute()
     if not _PLAIN_PATH.fullmatch(str(config)):
         remedy = "use a path without spaces or special characters, such as a symbolic link to the directory"
         raise UsageError(
@@ -104,7 +105,8 @@ def examples() -> dict[str, Path]:
 
 
 def _find(name: str) -> Path:
-    known, list_them = examples(), "run `vacnet config example` for a list"
+    known = examples()
+    list_them = "run `vacnet config example` for a list"
     if not name:
         raise UsageError("example.no-name", "--json needs the name of an example", list_them)
     if name not in known:

@@ -56,7 +56,8 @@ def import_compose(given: Sequence[Path], to: Path, *, service: str, name: str, 
     texts[file] = draft.settings_text(name)
     _write_all(texts)
     if as_json:
-        files, sources = tuple(map(str, texts)), tuple(map(str, paths))
+        files = tuple(map(str, texts))
+        sources = tuple(map(str, paths))
         print_json(SettingsImported(good=True, files=files, sources=sources, problems=tuple(draft.notes)))
     else:
         if draft.notes:
@@ -78,7 +79,8 @@ def _read_project(paths: Sequence[Path], service: str) -> tuple[Project, Rendere
     )
     if not service:
         raise UsageError("import.no-service", "--service must name the service to import", available)
-    text, remedy = f"{paths[0]} has no service {service!r}", suggest_similar(service, project.services)
+    text = f"{paths[0]} has no service {service!r}"
+    remedy = suggest_similar(service, project.services)
     raise CommandError("import.unknown-service", text, remedy or available, exit_code=Exit.NO_INPUT)
 
 
@@ -150,7 +152,9 @@ def _write_all(texts: Mapping[Path, str]) -> None:
 
 
 def _next_steps(draft: Draft, file: Path, *, has_settings: bool) -> str:
-    service, to, steps = shlex.quote(draft.service.name), file.parent.parent, []
+    service = shlex.quote(draft.service.name)
+    to = file.parent.parent
+    steps = []
     project = shlex.quote(draft.project.name)
     if not has_settings:
         steps.append(f"vacnet config init{config_flag(to)}     # this host has no settings yet")

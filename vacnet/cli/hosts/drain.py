@@ -188,9 +188,13 @@ def wait_until_drained(client: Client, timeout_seconds: float | None, printed: s
     with WaitingLine("waiting"):
         for answer in poll(client.drain_state, timeout_seconds):
             if isinstance(answer, ClientError):
-                state, status, more = None, str(answer), "; trying again"
+                state = None
+                status = str(answer)
+                more = "; trying again"
             else:
-                state, status, more = answer, orders.left(answer), ""
+                state = answer
+                status = orders.left(answer)
+                more = ""
                 if state.draining and orders.is_over(state):
                     return state
             if status != printed:
@@ -234,10 +238,8 @@ def _drain_several(
     def finish(result: HostResult) -> HostResult:
         if result.drain is None or orders.is_over(result.drain):
             return result
-        left, printed = (
-            None if end is None else round(max(0.0, end - time.monotonic())),
-            orders.left(result.drain),
-        )
+        left = None if end is None else round(max(0.0, end - time.monotonic()))
+        printed = orders.left(result.drain)
         return _on(
             result.factory, lambda client, _route: wait_until_drained(client, left, printed), words, options
         )

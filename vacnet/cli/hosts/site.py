@@ -73,7 +73,8 @@ def _own_site(options: FactoryOptions) -> Site:
 def ssh_lines(site: Site) -> list[str]:
     """Return what a plan says about the hosts that ssh gets another name for."""
     hosts = [one for one in site.others if one.is_trusted and one.ssh != one.name]
-    names, ssh = as_ranges(one.name for one in hosts), as_ranges({one.ssh for one in hosts})
+    names = as_ranges(one.name for one in hosts)
+    ssh = as_ranges({one.ssh for one in hosts})
     return [f"{','.join(names)}: connecting with `ssh {','.join(ssh)}`"] if hosts else []
 
 

@@ -79,7 +79,8 @@ def merged(factories: Sequence[str], read: Read) -> Generator[Output | Ended]:
     """Yield what `read` yields for each factory, and how that ends. Closing this ends every ssh."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each login has three files
-    readers, started = _Readers(read), list[threading.Thread]()
+    readers = _Readers(read)
+    started = list[threading.Thread]()
     try:
         for factory in factories:
             thread = threading.Thread(target=readers.run, args=(factory,), daemon=True)

@@ -23,7 +23,8 @@ def changed_settings(old: bytes, new: bytes, *, is_private: bool) -> list[str]:
         return []
     lines = []
     for key in {**before, **after}:
-        name, may_show = clean(".".join(key)), not is_private and _is_public(key)
+        name = clean(".".join(key))
+        may_show = not is_private and _is_public(key)
         if key in before and key in after:
             if before[key] != after[key]:
                 values = f"{_show(before[key])} -> {_show(after[key])}" if may_show else "changed"

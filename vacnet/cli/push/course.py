@@ -32,7 +32,8 @@ def run(names: Sequence[str], via: str | None, choices: Choices, options: Factor
     with closing(site.client):
         check_before_push(site, choices)
         done = push_to_site(site if choices.dry_run else confirm(site), choices)
-        result, follower = report.result(done.plan), Follower(done, choices)
+        result = report.result(done.plan)
+        follower = Follower(done, choices)
         if choices.json and not choices.undo_on_failure:
             output.print_json(result)
         try:

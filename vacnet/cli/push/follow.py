@@ -32,7 +32,8 @@ class Follower:
     """What a command does after its push."""
 
     def __init__(self, done: Done, choices: Choices) -> None:
-        self._done, self._choices = done, choices
+        self._done = done
+        self._choices = choices
         self.rolled_back_to: int | None = None
 
     def follow(self) -> None:
@@ -75,7 +76,8 @@ class Follower:
         print(finished(state), file=sys.stderr if self._choices.json else sys.stdout, flush=True)
 
     def _await_factory(self, verdicts: Verdicts) -> None:
-        site, timeout = self._done.site, self._choices.timeout
+        site = self._done.site
+        timeout = self._choices.timeout
         for answer in poll(
             site.client.peers, START_SECONDS if timeout is None else min(timeout, START_SECONDS)
         ):

@@ -137,7 +137,8 @@ def plan_lines(plan: Plan, contents: Contents) -> Iterator[str]:
 
 
 def _file_lines(plan: Plan, host: Destination, contents: Contents) -> Iterator[str]:
-    differing, wanted = host.survey.differing, plan.tree.paths
+    differing = host.survey.differing
+    wanted = plan.tree.paths
     parents = {above for path in differing for above in lineage(path.rpartition("/")[0])}
     for change in ("change", "add", "remove"):
         paths = [
@@ -146,7 +147,8 @@ def _file_lines(plan: Plan, host: Destination, contents: Contents) -> Iterator[s
             if _change(old, wanted.get(path)) == change and (change == "change" or path not in parents)
         ]
         for path in paths[:LINES_MAX]:
-            old, new = differing[path], wanted.get(path)
+            old = differing[path]
+            new = wanted.get(path)
             notes = [*_attributes(old, new), *(["edited by hand"] * (path in host.survey.edited))]
             yield f"{change:<6} {clean(path)}" + (f" ({', '.join(notes)})" if notes else "")
             yield from (f"         {line}" for line in _setting_lines(path, host, new, contents))

@@ -36,7 +36,8 @@ from vacnet.site.push.steps import Steps
 from vacnet.site.push.unstartable import StartRule
 from vacnet.site.setup.package import Package
 
-PACKAGE_PROGRAM, PACKAGE_FILES = "/usr/bin/vacnet", "/usr/lib/vacnet/"
+PACKAGE_PROGRAM = "/usr/bin/vacnet"
+PACKAGE_FILES = "/usr/lib/vacnet/"
 
 
 class Choices(msgspec.Struct, frozen=True, kw_only=True):

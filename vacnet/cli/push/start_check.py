@@ -28,8 +28,11 @@ from vacnet.site.push.far.messages import Starts, StartsQuestion, decode, encode
 
 THREADS = 8
 """How many targets are checked at once. Each may wait for a registry that does not respond."""
-_NEW_MOUNTS, _NEW_USER = 0x20000, 0x10000000
-_BIND, _RECURSIVE, _SLAVE = 0x1000, 0x4000, 0x80000
+_NEW_MOUNTS = 0x20000
+_NEW_USER = 0x10000000
+_BIND = 0x1000
+_RECURSIVE = 0x4000
+_SLAVE = 0x80000
 
 
 def main() -> None:
@@ -60,7 +63,8 @@ def answer(question: StartsQuestion) -> Starts:
 def _see_staged(config: Path, staged: Mapping[str, str]) -> None:
     """Cover the whole directory with one like it, because a host may not have a folder to mount on yet."""
     _have_own_mounts()
-    status, real = config.stat(), Path(f"/proc/self/fd/{os.open(config, os.O_PATH)}")
+    status = config.stat()
+    real = Path(f"/proc/self/fd/{os.open(config, os.O_PATH)}")
     sources = {one.name: one for one in real.iterdir()}
     sources |= {name: Path(f"/proc/self/fd/{os.open(path, os.O_PATH)}") for name, path in staged.items()}
     system_calls.mount("tmpfs", str(config), kind="tmpfs")
@@ -76,7 +80,8 @@ def _see_staged(config: Path, staged: Mapping[str, str]) -> None:
 
 
 def _have_own_mounts() -> None:
-    user, group = os.geteuid(), os.getegid()
+    user = os.geteuid()
+    group = os.getegid()
     system_calls.unshare(_NEW_MOUNTS | (_NEW_USER if user else 0))
     if user:
         ids = {"setgroups": "deny", "uid_map": f"{user} {user} 1", "gid_map": f"{group} {group} 1"}

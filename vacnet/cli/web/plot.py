@@ -21,7 +21,8 @@ from vacnet.ports import CLIENT_REQUESTS_MAX
 
 RANGES = {"1h": HOUR, "24h": DAY, "7d": 7 * DAY, "30d": 30 * DAY, "90d": 90 * DAY}
 STACKINGS: tuple[By, ...] = ("target", "kind")
-PIXELS_MIN, PIXELS_MAX = 320, 4000
+PIXELS_MIN = 320
+PIXELS_MAX = 4000
 FRESH_SECONDS = 10.0
 """The factory is asked for a range at most this often, however many visitors there are."""
 
@@ -39,7 +40,8 @@ class PlotHandler:
         self._answers: dict[int, tuple[float, SpaceState, Timeline]] = {}
 
     async def answer(self, request: web.Request) -> web.Response:
-        seconds, by = RANGES[_choice(request, "range", RANGES)], _choice(request, "by", STACKINGS)
+        seconds = RANGES[_choice(request, "range", RANGES)]
+        by = _choice(request, "by", STACKINGS)
         dark = _choice(request, "scheme", ("light", "dark")) == "dark"
         size = _pixels(request, "width", svg.WIDTH), _pixels(request, "height", svg.HEIGHT)
         if self._waiting >= CLIENT_REQUESTS_MAX:  # requests wait here even if their clients have left

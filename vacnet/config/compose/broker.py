@@ -59,7 +59,8 @@ def _for_host(draft: Draft, url: str, servers: list[Server]) -> tuple[str, bool]
         inside = server.socket or server.host
         needs = f"the factory counts jobs from the host, which cannot reach the broker as {inside}"
         published = published_address(broker, server.port) if broker else ""
-        address, parts = published or f"127.0.0.1:{server.port}", urlsplit(server.url)
+        address = published or f"127.0.0.1:{server.port}"
+        parts = urlsplit(server.url)
         if not server.socket:
             user, at, _ = parts.netloc.rpartition("@")
             url = url.replace(f"://{parts.netloc}", f"://{user}{at}{address}", 1)

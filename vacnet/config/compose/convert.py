@@ -129,7 +129,8 @@ def _seconds(draft: Draft, *path: str) -> int | None:
 
 
 def _convert_health_check(draft: Draft) -> None:
-    service, key = draft.service, "healthcheck"
+    service = draft.service
+    key = "healthcheck"
     test: list[str] | None = service.take(key, "test", kind=list[str])
     if service.take(key, "disable", kind=bool) or test == ["NONE"]:
         text = "vacnet shows the result of an image's HEALTHCHECK, but replaces no worker because of it"

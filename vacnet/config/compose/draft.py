@@ -36,7 +36,8 @@ class Draft:
     """What has been converted so far."""
 
     def __init__(self, project: Project, service: str, file: str) -> None:
-        self.project, self.service = project, Service(project, service)
+        self.project = project
+        self.service = Service(project, service)
         self.options: dict[str, object] = {}
         self.variables: dict[str, str] = {}
         self.notes: list[FileProblem] = []

@@ -34,7 +34,8 @@ def convert_network(draft: Draft) -> None:
     chosen = max(
         joined, key=lambda key: (sum(key in of for of in needed.values()), not declared[key].internal)
     )
-    path, network = ("networks", chosen), declared[chosen]
+    path = ("networks", chosen)
+    network = declared[chosen]
     service.enter(*path)
     draft.set(path, "network", DOCKER_NETWORK + network.name)
     draft.note(

@@ -21,7 +21,8 @@ _BEAT = re.compile(r"(?:celery.?|\b)beat\b")
 def propose_scaling(draft: Draft) -> None:
     service = draft.service
     command = [word for key in ("entrypoint", "command") for word in service.look(key, kind=list[str]) or ()]
-    words, replicas = split_command(command, draft.variables), _replicas(draft)
+    words = split_command(command, draft.variables)
+    replicas = _replicas(draft)
     scripts = (word for word in words if word.endswith(".sh"))
     if is_scheduler(" ".join(words)) or any(map(_BEAT.search, (service.name, *scripts))):
         draft.options |= {"min_machines_running": 1, "max_machines_running": 1}

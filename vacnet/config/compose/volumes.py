@@ -48,7 +48,8 @@ def _volume(draft: Draft, path: KeyPath) -> TargetMount | None:
         draft.note(path, NOT_CARRIED, text, "put these files into a directory, and mount that", blocks=True)
         return None
     _, source, inside = (service.take(*path, key, kind=str) or "" for key in ("type", "source", "target"))
-    inside, read_only = posixpath.normpath(inside), bool(service.take(*path, "read_only", kind=bool))
+    inside = posixpath.normpath(inside)
+    read_only = bool(service.take(*path, "read_only", kind=bool))
     service.enter(*path, "volume")
     service.take(*path, "consistency", kind=object)  # it means nothing on Linux
     service.take(*path, "bind", "create_host_path", kind=object)  # `config check` names a missing source
@@ -95,7 +96,8 @@ def _anonymous(draft: Draft, path: KeyPath, inside: str) -> None:
 
 def _file(draft: Draft, path: KeyPath) -> TargetMount | None:
     """Compose, too, only mounts the file of a secret or config."""
-    section, name = path[0], draft.service.take(*path, "source", kind=str) or ""
+    section = path[0]
+    name = draft.service.take(*path, "source", kind=str) or ""
     inside = posixpath.join(_FOLDERS[section], draft.service.take(*path, "target", kind=str) or name)
     if file := draft.project.declared(section, name).file:
         return TargetMount(posixpath.normpath(file), posixpath.normpath(inside), read_only=True)

@@ -47,7 +47,8 @@ def split_command(command: Sequence[str], variables: Mapping[str, str]) -> list[
 def _script_words(script: str, variables: Mapping[str, str]) -> list[str]:
     lines = _REDIRECTION.sub("", script.replace("\\\n", " ")).replace("\n", " ; ")
     reader = shlex.shlex(lines, posix=True, punctuation_chars=True)
-    reader.whitespace_split, reader.commenters = True, ""
+    reader.whitespace_split = True
+    reader.commenters = ""
     try:
         return [expand(word, variables) for word in reader]
     except (ValueError, VariableError):

@@ -30,7 +30,8 @@ _LATIN_1 = Problem(
     "check its accented letters",
 )
 
-KIND, OLD_KIND = "machinetype ", "vmtype "
+KIND = "machinetype "
+OLD_KIND = "vmtype "
 
 
 class VacOption(msgspec.Struct, frozen=True):
@@ -122,7 +123,8 @@ class _VacReader:
         name = " ".join(title.lower().split())
         if name.startswith(OLD_KIND):
             name = KIND + name.removeprefix(OLD_KIND)
-        self.section, self.option = self.into.sections.setdefault(name, {}), ""
+        self.section = self.into.sections.setdefault(name, {})
+        self.option = ""
         self.into.places.setdefault(name, place)
 
     def assign(self, line: str, place: Place) -> None:

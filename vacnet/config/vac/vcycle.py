@@ -145,7 +145,8 @@ class _VcycleConverter(Converter):
     ) -> None:
         super().__init__(vac, sources, "")
         self.sizes = sizes
-        self.space, self.title = space, f"space {space}"
+        self.space = space
+        self.title = f"space {space}"
         self.machinetypes = f"/var/lib/vcycle/spaces/{space}/machinetypes"
         self.own = [title for title in vac.sections if title.split()[1:2] == [space]]
         """The titles of this space's sections."""
@@ -248,7 +249,9 @@ class _VcycleConverter(Converter):
 
     def sized(self, title: str, section_name: str, checks: Mapping[str, Check]) -> str:
         """Return the section for a pipe or a target, with the size that its flavors gave it."""
-        section, inherited, pipe = self.vac.sections[title], self.inherited[title], self.pipe_of(title)
+        section = self.vac.sections[title]
+        inherited = self.inherited[title]
+        pipe = self.pipe_of(title)
         sizes = {} if isinstance(self.sizes, Problem) else self.sizes
         of_pipe = [sizes[name] for name in usable_flavors(self.inherited.get(pipe, {}), sizes, of_pipe=True)]
         # If a pipe's section has one size, that hides what its entries ask for.

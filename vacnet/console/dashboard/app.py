@@ -63,7 +63,8 @@ class Dashboard(OrderingScreen):
         if name != self.active:
             self._close_filter()
         if self.on_overview:
-            self._came_from, self._came_from_overview = self.active, True
+            self._came_from = self.active
+            self._came_from_overview = True
         elif name in OVERVIEW:
             self._came_from_overview = False
         self.active = name
@@ -82,7 +83,8 @@ class Dashboard(OrderingScreen):
         self._close_filter()
         for name in OVERVIEW:
             self.panes[name].listing.set_filter("")
-        self.on_overview, self.enlarged = True, False
+        self.on_overview = True
+        self.enlarged = False
         self.active = self.active if self.active in OVERVIEW else self._came_from
         self.update_panes()
 
@@ -111,7 +113,8 @@ class Dashboard(OrderingScreen):
             self.draw()
 
     def _move_in_map(self, by: int) -> None:
-        hosts, host = self.overview.hosts, self.pane.listing.selected
+        hosts = self.overview.hosts
+        host = self.pane.listing.selected
         if host is not None and (index := self.overview.index_of(host.name)) is not None:
             self._select_host(hosts[max(0, min(len(hosts) - 1, index + by))])
 
@@ -158,7 +161,8 @@ class Dashboard(OrderingScreen):
         elif shown != scope:
             leave = "press t to return to the present" if self._is_past() else "press z to unfreeze"
             self.show_message(f"this snapshot shows only the machines of {shown}; for others, {leave}")
-        self._came_from, self._came_from_overview = self.active, False
+        self._came_from = self.active
+        self._came_from_overview = False
         self.action_pane("machines")
         self.update_panes()
 
@@ -248,7 +252,8 @@ class Dashboard(OrderingScreen):
 
     def action_why(self, full: bool = False) -> None:  # noqa: FBT001, FBT002 (textual passes it by position)
         """Show why machines of the selected target are or are not starting."""
-        target, width = self._selected_target(), self._popup_width()
+        target = self._selected_target()
+        width = self._popup_width()
         if target is None:
             self.show_message("select a target or machine before pressing w")
         elif self._is_past():
@@ -259,7 +264,8 @@ class Dashboard(OrderingScreen):
             self.open_answer(f"why {target}", lambda: self._why_text(target, host, width, full=full))
 
     def _why_text(self, target: str, host: str, width: int, *, full: bool) -> str:
-        source, state = self.source, self.snapshot.space
+        source = self.source
+        state = self.snapshot.space
         found = (
             source.why_of(host, target) if host and isinstance(source, SpaceSource) else source.why(target)
         ).why

@@ -151,7 +151,9 @@ class Poller:
 
     def __init__(self, source: Source, snapshot: ScreenData, clock: Callable[[], float]) -> None:
         """Update `snapshot` from `source`; `clock` returns the time in Unix seconds."""
-        self.source, self.snapshot, self._clock = source, snapshot, clock
+        self.source = source
+        self.snapshot = snapshot
+        self._clock = clock
         self.ended = 0
         """How many ended machines to ask for as well."""
         self._busy: set[str] = set()
@@ -172,7 +174,8 @@ class Poller:
 
     async def machines(self) -> None:
         """Ask for machines; if there are many, less often, because every host has to send them."""
-        wanted, answer = f"machines {self.snapshot.machines.scope} {self.ended}", self.snapshot.machines
+        wanted = f"machines {self.snapshot.machines.scope} {self.ended}"
+        answer = self.snapshot.machines
         due = (answer.asked_at or 0.0) + len(answer.machines) // MACHINES_PER_SECOND
         if wanted != self._machines_wanted or self._clock() >= due:
             self._machines_wanted = wanted
@@ -218,7 +221,8 @@ class Poller:
             self.snapshot.events = _in_order((*self.snapshot.events, *fresh))
 
     async def _machines(self) -> None:
-        scope, ended = self.snapshot.machines.scope, self.ended
+        scope = self.snapshot.machines.scope
+        ended = self.ended
         try:
             answers, trouble = await self._answers(scope)
         except ClientError as error:
@@ -309,7 +313,8 @@ class TimeTravel(msgspec.Struct):
 
     def leave(self) -> None:
         """Return to the present."""
-        self.snapshot, self.playing = None, False
+        self.snapshot = None
+        self.playing = False
 
     async def go(self, at: float, step: int = 0) -> None:
         """Show the snapshot of a time, or the one `step` snapshots later or earlier."""

@@ -63,7 +63,8 @@ def spread(left: Text, right: Text, width: int) -> Text:
 
 def headline(state: SpaceState, mode: Mode, update: Mark | None, now: float, width: int) -> list[Text]:
     """Return the name of the space, its version and which time is shown; how full it is; and its jobs."""
-    name, version = Text(model.clean(state.space), "bold"), Text(space.version_in_use(state, update))
+    name = Text(model.clean(state.space), "bold")
+    version = Text(space.version_in_use(state, update))
     time = _mode(mode, state.time, now)
     room = width - time.cell_len - len(table.GAP)
     is_beside = name.cell_len + len(table.BETWEEN_FACTS) + version.cell_len <= room
@@ -91,7 +92,8 @@ def _jobs(state: SpaceState, width: int) -> list[Text]:
 
 def need_lines(needs: Sequence[Need], width: int, lines_max: int) -> list[Text]:
     """Return a line for each need that fits; a long one takes more if there are lines to spare."""
-    shown, lines = needs[:lines_max], []
+    shown = needs[:lines_max]
+    lines = []
     who = min(width // 3, max((cell_len(model.clean(need.who)) for need in shown), default=0))
     spare = lines_max - len(shown)
     for need in shown:

@@ -44,7 +44,8 @@ class History:
 
     def __init__(self, source: object, clock: Callable[[], float]) -> None:
         """Ask `source` if it is a `TimelineSource`; `clock` returns the time in Unix seconds."""
-        self._source, self._clock = source if isinstance(source, TimelineSource) else None, clock
+        self._source = source if isinstance(source, TimelineSource) else None
+        self._clock = clock
         self.timeline: Timeline | None = None
         self.seconds = DAY
         self.points = 0
@@ -94,7 +95,8 @@ class History:
         """Fetch the timeline. Until the user chooses a range, it is no longer than the history, or a day."""
         if not self.is_due():
             return
-        self._is_busy, self.trouble = True, ""
+        self._is_busy = True
+        self.trouble = ""
         self._asked = (self.seconds, self.points, self._clock())
         try:
             timeline = await self._fetch(state)

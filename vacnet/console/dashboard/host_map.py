@@ -52,7 +52,8 @@ def host_names(names: tuple[str, ...]) -> HostNames:
 
 def _common_prefix(names: list[str]) -> str:
     """Return what all names begin with: whatever the first and the last in order share."""
-    prefix, last = min(names), max(names)
+    prefix = min(names)
+    last = max(names)
     while not last.startswith(prefix):
         prefix = prefix[:-1]
     return prefix

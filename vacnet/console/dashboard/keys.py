@@ -50,7 +50,8 @@ def hold(target: TargetState, here: str, who: str) -> AdminOrder:
     in_space = target.is_held_in_space
     is_held = order_in_force(target) == "hold"
     where = "across the space" if in_space else f"on {here}"
-    verb, option = "release" if is_held else "hold", ("--space",) if in_space else ()
+    verb = "release" if is_held else "hold"
+    option = ("--space",) if in_space else ()
 
     def give(source: Source, reason: str) -> str:
         order = HoldOrder(held=not is_held, space=in_space, reason=reason, who=who)

@@ -37,7 +37,8 @@ class OtherHosts:
         for new in space.factories:
             if new.itself or not new.is_live or not new.version:
                 continue
-            old, self._last_live[new.name] = self._last_live.get(new.name, new), new
+            old = self._last_live.get(new.name, new)
+            self._last_live[new.name] = new
             if new.version != old.version:
                 self._add(space.time, "factory.updated", new.name, version=new.version)
             if new.flags == old.flags or new.is_draining == old.is_draining:

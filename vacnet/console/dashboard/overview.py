@@ -76,7 +76,9 @@ class Overview(msgspec.Struct, kw_only=True):
 
     def lines(self, scene: Scene, width: int, height: int) -> list[Text]:
         """Return at most `height` lines."""
-        state, palette, inks = scene.state, scene.palette, scene.look.inks
+        state = scene.state
+        palette = scene.palette
+        inks = scene.look.inks
         names = host_map.host_names(tuple(one.name for one in state.factories))
         self.hosts = [state.factories[index] for index in names.order]
         gap = [Text()] if height >= ROOMY_LINES else []
@@ -133,7 +135,9 @@ class Overview(msgspec.Struct, kw_only=True):
         return [heading, *self._plot[1]]
 
     def _map(self, scene: Scene, width: int) -> list[Text]:
-        grid, selected, domain = self.grid, self.index_of(scene.host), scene.look.domain
+        grid = self.grid
+        selected = self.index_of(scene.host)
+        domain = scene.look.domain
         if selected is not None:
             host = self.hosts[selected]
             used = f"{host.processors_total - host.processors_free} of {host.processors_total} in use"

@@ -106,7 +106,8 @@ def _distribute_lines(wanted: Mapping[str, int], given: dict[str, int], lines: i
 
 # --- the lines of one pane ---------------------------------------------------------------------------------
 
-CURSOR, NO_CURSOR = "> ", "  "
+CURSOR = "> "
+NO_CURSOR = "  "
 OUTCOMES_MIN = 8
 """How many outcomes a strip keeps when it makes room for text."""
 MEASURED_ROWS_MAX = 100
@@ -190,7 +191,8 @@ class PaneRenderer(msgspec.Struct):
         If rows may have two lines, a column of text that would be cut goes to the second line.
         """
         if width != self._width:
-            self._widths, self._width = {}, width
+            self._widths = {}
+            self._width = width
         table = Table(columns=self.kind.arrange(self.kind.columns, items), rows=tuple(rows))
         for column in table.columns:
             if not column.below and not column.width:
@@ -226,7 +228,8 @@ class PaneRenderer(msgspec.Struct):
                 yield index, Text(NO_CURSOR) + below_line(row, layout)
 
     def _heading(self, listing: Listing[Any], width: int, status: str, *, active: bool) -> Text:
-        shown, seen = len(listing.shown), len(set(self._indexes))
+        shown = len(listing.shown)
+        seen = len(set(self._indexes))
         count = f"{shown} of {len(listing.all)}" if listing.filter else f"{shown}"
         if seen < shown:
             count = f"{listing.top + 1}-{listing.top + seen} of {count}"
@@ -288,7 +291,8 @@ class Lines(Widget):
     def show(self, lines: list[Text]) -> None:
         """Show other lines; only those that have changed are painted again."""
         if len(lines) != len(self._lines):
-            self._lines, self._strips = [None] * len(lines), [Strip([])] * len(lines)
+            self._lines = [None] * len(lines)
+            self._strips = [Strip([])] * len(lines)
             self.refresh()
         for y, line in enumerate(lines):
             if self._lines[y] != (line, line.style):
@@ -314,7 +318,9 @@ class Pane(Lines):
         def __init__(self, pane: Pane, index: int | None, *, double: bool) -> None:
             """Take the pane and the index of the item; None: there is no item in that line."""
             super().__init__()
-            self.pane, self.index, self.double = pane, index, double
+            self.pane = pane
+            self.index = index
+            self.double = double
 
     class Scrolled(Message):
         """The mouse wheel was turned over the pane."""
@@ -322,12 +328,14 @@ class Pane(Lines):
         def __init__(self, pane: Pane, lines: int) -> None:
             """Take the pane and the number of lines, negative for up."""
             super().__init__()
-            self.pane, self.lines = pane, lines
+            self.pane = pane
+            self.lines = lines
 
     def __init__(self, kind: PaneKind, number: int, *, ascii_signs: bool) -> None:
         """List items of a kind; the key `number` goes to this pane."""
         super().__init__(ascii_signs=ascii_signs, name=kind.name)
-        self.kind, self.listing = kind, kind.listing()
+        self.kind = kind
+        self.listing = kind.listing()
         self.renderer = PaneRenderer(kind, number)
 
     def lines_wanted(self, context: RowContext, width: int, *, filtered: bool = True) -> int:
@@ -362,7 +370,8 @@ class TextPopup(ModalScreen[None]):
     def __init__(self, title: str, text: str, *, at_end: bool = False) -> None:
         """Show `text`, or its end if `at_end` is set. Title and text may come from outside."""
         super().__init__()
-        self._title, self._at_end = clean(title), at_end
+        self._title = clean(title)
+        self._at_end = at_end
         self.text = "\n".join(clean(line.rstrip("\r").expandtabs()) for line in text.split("\n"))
         self.set_class(
             len(self.text) + SHORT_WIDTH * self.text.count("\n") <= SHORT_LINES * SHORT_WIDTH, "short"
@@ -402,7 +411,9 @@ class LinePopup(ModalScreen[str | None]):
     ) -> None:
         """Ask for a line; `check` returns what is wrong with it, or an empty text."""
         super().__init__(classes="" if shows_line else "yes-or-no")
-        self._title, self._prompt, self._check = clean(title), prompt, check
+        self._title = clean(title)
+        self._prompt = prompt
+        self._check = check
 
     def compose(self) -> ComposeResult:
         with Vertical(id="question"):

@@ -165,7 +165,8 @@ def _machine_text(machine: MachineState) -> str:
 
 def _machine_row(machine: MachineState, context: RowContext) -> Row:
     """Return a machine's row without the domain in its name, and with the colour of its target."""
-    domain, (sign, style) = context.look.domain, context.look.inks.get(machine.target, IN_USE)
+    domain = context.look.domain
+    sign, style = context.look.inks.get(machine.target, IN_USE)
     cells = {
         "name": cell(model.clean(short_name(machine.name, domain)), Tone.STRONG),
         "target": Cell((Span(sign, style=style), Span(f" {model.clean(machine.target)}"))),
@@ -251,12 +252,14 @@ def event_text(event: EventState, width: int) -> str:
 
 def _event_row(event: EventState, context: RowContext) -> Row:
     sign = Span("! " if story.is_trouble(event) else "  ", Tone.WARN)
-    who, what = short_name(story.subject(event), context.look.domain), story.sentence(event)
+    who = short_name(story.subject(event), context.look.domain)
+    what = story.sentence(event)
     if isinstance(folded := event.fields.get(story.FOLDED), list):
         who = quantities.plural(len(folded), SUBJECTS.get(event.name.partition(".")[0], "event"))
     if event.name == DECISION:
         what = f"starts {event.fields['chose']}: {'; '.join(_reasons(event))}"
-    who, what = who or "this host", what or f"{event.name} {_summarize_fields(event)}"
+    who = who or "this host"
+    what = what or f"{event.name} {_summarize_fields(event)}"
     cells = {
         "time": cell(model.clock(event.time), Tone.FAINT),
         "event": Cell((sign, Span(model.clean(who), Tone.STRONG))),

@@ -65,7 +65,8 @@ def _keys_line(texts: Iterable[str], width: int, *, write: bool) -> Text:
 def _pane_status(name: str, snapshot: ScreenData, age_of: Callable[[float], str]) -> str:
     """Return the status of a pane's data for its heading; `age_of` turns a time into an age as text."""
     if name == "factories":
-        state, delay = snapshot.space, snapshot.delay_seconds
+        state = snapshot.space
+        delay = snapshot.delay_seconds
         gossip = "" if delay is None else f"gossip {model.milliseconds(delay)}"
         starts = f"{quantities.plural(state.starts_last_minute, 'start')}/min"
         return "  ".join(filter(None, (f"*{domain}" if (domain := domain_of(state)) else "", starts, gossip)))
@@ -168,7 +169,8 @@ class SpaceScreen(App[None]):
     def __init__(self, source: Source, first: SpaceState, options: DashboardOptions) -> None:
         """Show `first`, then the later answers of `source`."""
         super().__init__(ansi_color=True)
-        self.source, self.options = source, options
+        self.source = source
+        self.options = options
         self.live = ScreenData(space=first, machines=MachinesAnswer(scope=Scope()))
         self.frozen: ScreenData | None = None
         self.poller = Poller(source, self.live, options.clock)
@@ -318,7 +320,8 @@ class SpaceScreen(App[None]):
         self.draw()
 
     def _is_new(self, pane: str, data: object) -> bool:
-        before, self._put[pane] = self._put.get(pane), data
+        before = self._put.get(pane)
+        self._put[pane] = data
         return before is not data
 
     def draw(self) -> None:
@@ -348,7 +351,9 @@ class SpaceScreen(App[None]):
         self._draw_foot(width)
 
     def _draw_overview(self, width: int, height: int) -> None:
-        snapshot, mode, (palette, look) = self.snapshot, self.mode, self._colours()
+        snapshot = self.snapshot
+        mode = self.mode
+        palette, look = self._colours()
         self._heights = {}
         for pane in self.panes.values():
             pane.display = False
@@ -377,12 +382,14 @@ class SpaceScreen(App[None]):
 
     def needs(self, *, folded: bool = True) -> list[Need]:
         """Return who needs an admin. A screen that is out of date says so first."""
-        state, here = self.snapshot.space, "simulation" if self.options.simulated else ""
+        state = self.snapshot.space
+        here = "simulation" if self.options.simulated else ""
         late = alarms(self.snapshot, self.mode, self.options.clock())
         return [*late, *needs_of(state, domain_of(state), folded=folded, here=here)]
 
     def _colours(self) -> tuple[Palette, HostLook]:
-        state, timeline = self.snapshot.space, self.history.timeline
+        state = self.snapshot.space
+        timeline = self.history.timeline
         if self._look[0] != (made_from := (state, timeline, self.depth)):
             palette = palette_of(state.targets, timeline, self.depth)
             inks = palette.inks((one.name for one in state.targets), ascii_signs=self.options.ascii_signs)
@@ -422,11 +429,13 @@ class SpaceScreen(App[None]):
         pane.show(lines)
 
     def _draw_foot(self, width: int) -> None:
-        kind, item = self.pane.kind, self.pane.listing.selected
+        kind = self.pane.kind
+        item = self.pane.listing.selected
         trouble = _pane_trouble(self.active, self.snapshot)
         past = self.travel.snapshot is not None
         self._lines["summary"].show([_summary_line(kind, item, trouble, width)])
-        write, in_force = self.options.write, keys.order_in_force(item)
+        write = self.options.write
+        in_force = keys.order_in_force(item)
         texts = keys.footer(
             kind.name, past=past, write=write, in_force=in_force, on_overview=self.on_overview
         )
@@ -435,7 +444,8 @@ class SpaceScreen(App[None]):
     def _row_context(self) -> RowContext:
         state = self.snapshot.space
         now = self.options.clock() if self.mode == LIVE else state.time
-        late, scale = model.late_by(state.time, now), targets.bar_scale(self.panes["targets"].listing.all)
+        late = model.late_by(state.time, now)
+        scale = targets.bar_scale(self.panes["targets"].listing.all)
         return RowContext(now=now, late_seconds=late, scale=scale, look=self._colours()[1])
 
     def _format_age(self, at: float) -> str:

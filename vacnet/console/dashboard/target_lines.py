@@ -15,9 +15,12 @@ from vacnet.console.bars import Inks
 from vacnet.console.dashboard.listing import Listing
 from vacnet.console.model import Column, Row
 
-NOW_WIDTH, NOW_WIDTH_MIN = len("running, short of processors"), 18
+NOW_WIDTH = len("running, short of processors")
+NOW_WIDTH_MIN = 18
 WAITING_WIDTH = len("999 for 59m59s")
-NAME_WIDTH_MIN, BAR_WIDTH_MAX, STRIP_WIDTH_MIN = 6, 40, 6
+NAME_WIDTH_MIN = 6
+BAR_WIDTH_MAX = 40
+STRIP_WIDTH_MIN = 6
 BAR_TITLES = ("processors (due: by its share)", "(due: by share)", "(by share)")
 STRIP_TITLES = (targets.SIGNS, "outcomes", "ends")
 COUNT = Column(key="count", title=targets.WAITING.short, right=True)
@@ -58,7 +61,8 @@ def _layout(shown: Sequence[TargetState], most: int, width: int) -> table.Column
     of_jobs = _job_columns(shown)
     room = width - name - 2 * number - NOW_WIDTH - len(table.GAP) * 5
     room -= sum(each + len(table.GAP) for _, each in of_jobs)
-    due, past = number, len(targets.PAST.title) if any(one.past for one in shown) else 0
+    due = number
+    past = len(targets.PAST.title) if any(one.past for one in shown) else 0
     room -= past and past + len(table.GAP)
     if any(one.jobs for one in shown) and room + 2 * len(table.GAP) < NOW_WIDTH_MIN - NOW_WIDTH:
         due = past = 0

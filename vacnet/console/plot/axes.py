@@ -9,7 +9,9 @@ from datetime import date, datetime, timedelta
 from vacnet.api.timeline import Timeline
 from vacnet.quantities import duration
 
-MINUTE, HOUR, DAY = 60, 3600, 86_400
+MINUTE = 60
+HOUR = 3600
+DAY = 86_400
 STEPS_SECONDS = (
     *(minutes * MINUTE for minutes in (1, 2, 5, 10, 15, 30)),
     *(hours * HOUR for hours in (1, 2, 3, 4, 6, 12)),

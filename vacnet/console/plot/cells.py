@@ -18,7 +18,8 @@ from vacnet.console.plot.colours import Depth, Palette
 from vacnet.console.plot.stack import IN_RESERVE, NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
 
 IDLE = model.NEUTRAL
-DRAINED, SILENT = model.HATCHED, model.CROSSED
+DRAINED = model.HATCHED
+SILENT = model.CROSSED
 TICK = "\N{BOX DRAWINGS LIGHT VERTICAL AND LEFT}"
 POINTER = "\N{BLACK DOWN-POINTING TRIANGLE}"
 SIGNS = {"idle": IDLE, NOT_OFFERED: DRAINED, "silent": SILENT, IN_RESERVE: model.RESERVE}
@@ -124,7 +125,8 @@ def _areas(stack: Stack, rows: int, *, eighths: bool) -> list[list[Cell]]:
         for row in range(rows):
             own = slices[8 * row : 8 * row + 8]
             if eighths and own[0] != own[-1] and own[0] in colours:
-                owner, cell = MIXED, _divided(own, colours)
+                owner = MIXED
+                cell = _divided(own, colours)
             else:
                 owner = own[0] if own[0] == own[-1] else max(own, key=own.count)
                 cell = solid[owner]
@@ -230,7 +232,8 @@ def _marks_line(timeline: Timeline, marks: Sequence[Mark], columns: int) -> list
     line = [BLANK] * columns
     placed = {_column(timeline, mark.time, columns): mark for mark in marks}
     if mark := last_update(marks):
-        at, text = _column(timeline, mark.time, columns), _mark_text(mark, columns // 2 - 2)
+        at = _column(timeline, mark.time, columns)
+        text = _mark_text(mark, columns // 2 - 2)
         start = at if at + len(text) + 2 <= columns else at - len(text) - 1
         text = f"{POINTER} {text}" if start == at else f"{text} {POINTER}"
         _write(line, max(0, start), text, "bold")

@@ -41,7 +41,8 @@ class Colour(msgspec.Struct, frozen=True):
     basic_ink: str
 
 
-BLACK, WHITE = "#000000", "#ffffff"
+BLACK = "#000000"
+WHITE = "#ffffff"
 COLOURS = (
     Colour("#0072b2", WHITE, "blue", "bright_white"),
     Colour("#e69f00", BLACK, "yellow", "black"),
@@ -113,7 +114,8 @@ def palette_of(
     targets: Sequence[TargetState], timeline: Timeline | None = None, depth: Depth = Depth.FULL
 ) -> Palette:
     """Return the colours of a factory's targets, and of those only in its timeline."""
-    shares, positions = {one.name: one.share for one in targets}, {one.name: one.position for one in targets}
+    shares = {one.name: one.share for one in targets}
+    positions = {one.name: one.position for one in targets}
     return palette_for(shares, timeline, depth, positions)
 
 

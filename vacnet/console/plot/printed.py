@@ -32,7 +32,8 @@ def print_plot(
     ascii_signs: bool = False,
     elapsed: bool = False,
 ) -> None:
-    width, ascii_signs = width_of(console), ascii_signs or not table.knows_unicode(console.file)
+    width = width_of(console)
+    ascii_signs = ascii_signs or not table.knows_unicode(console.file)
     about = f": processors by {by}, {axes.period(timeline, elapsed=elapsed)}"
     entries = legend(stack_of(timeline, palette, by, points_for(width)), ascii_signs=ascii_signs)
     entries += [Text("(of all processors in this time)", FAINT)] if entries else []

@@ -30,15 +30,20 @@ class Theme(msgspec.Struct, frozen=True):
 LIGHT = Theme("#ffffff", "#1f2328", "#59636e", "#e9ecef")
 DARK = Theme("#101418", "#e6e8eb", "#9aa4ae", "#272d34")
 
-NAMESPACE, FONTS = "http://www.w3.org/2000/svg", "Helvetica, Arial, sans-serif"
-WIDTH, HEIGHT = 1100, 480
+NAMESPACE = "http://www.w3.org/2000/svg"
+FONTS = "Helvetica, Arial, sans-serif"
+WIDTH = 1100
+HEIGHT = 480
 POINTS = 360
 """How many points suit the usual width."""
 FONT, LINE, CHARACTER = 13, 19, 7.6
 """In pixels: the size of text, the height of a line, and a generous width of a character."""
-MARGIN, LEFT, HEADER = 16, 56, 62
+MARGIN = 16
+LEFT = 56
+HEADER = 62
 MARK_LINES = 3
-TIME_LABEL_WIDTH, COUNT_LABEL_HEIGHT = 80, 50
+TIME_LABEL_WIDTH = 80
+COUNT_LABEL_HEIGHT = 50
 
 
 class Frame(msgspec.Struct, frozen=True):
@@ -67,7 +72,8 @@ def plot_svg(
     elapsed: bool = False,
 ) -> str:
     """Return an SVG document. With `elapsed`, the axis counts from the beginning, as in a simulation."""
-    (width, height), theme = size, DARK if dark else LIGHT
+    width, height = size
+    theme = DARK if dark else LIGHT
     stack = stack_of(timeline, palette, by, max(1, len(timeline.points)))
     entries = _legend_lines(stack, width)
     frame = Frame(LEFT, width - MARGIN, HEADER, height - 2 * MARGIN - LINE * (len(entries) + 1))
@@ -150,7 +156,8 @@ def _areas(stack: Stack, frame: Frame, theme: Theme) -> Iterator[str]:
 
 def _edge(heights: Sequence[float], columns: list[int], frame: Frame) -> list[str]:
     """Return the corners of a line through the middle of each column, from end to end of a stretch."""
-    first, last = columns[0], columns[-1]
+    first = columns[0]
+    last = columns[-1]
     corners = [(first, first), *((column + 0.5, column) for column in columns), (last + 1, last)]
     return [f"{frame.x(at / len(heights)):g},{frame.y(heights[column]):g}" for at, column in corners]
 
@@ -169,7 +176,8 @@ def _names(stack: Stack, frame: Frame, theme: Theme) -> Iterator[str]:
         low, high, at = max(boxes, key=lambda box: (round(box[1] - box[0], 2), -abs(box[2] - count / 2)))
         if frame.y(low) - frame.y(high) < FONT + 1:
             continue
-        x, y = frame.x((at + span / 2) / count), frame.y((low + high) / 2) + FONT / 3
+        x = frame.x((at + span / 2) / count)
+        y = frame.y((low + high) / 2) + FONT / 3
         if layer.in_use:
             ink = stack.palette.entry(layer.name).ink
             yield _text(x, y, layer.label, ink, text_anchor="middle", font_weight="bold")
@@ -212,7 +220,8 @@ def _mark_lines(timeline: Timeline, frame: Frame) -> list[dict[int, tuple[float,
     """
     lines: list[dict[int, tuple[float, float]]] = [{} for _ in range(MARK_LINES)]
     for at, mark in sorted(enumerate(timeline.marks), key=lambda one: (one[1].kind != UPDATE, -one[1].time)):
-        x, length = frame.x(axes.place(timeline, mark.time)), len(mark.text) * CHARACTER * 0.9 + 10
+        x = frame.x(axes.place(timeline, mark.time))
+        length = len(mark.text) * CHARACTER * 0.9 + 10
         left, right = (x, x + length) if x + length <= frame.right else (x - length, x)
         free = (line for line in lines if all(right < one or other < left for one, other in line.values()))
         if left >= 0:
@@ -231,10 +240,8 @@ def _marks(
         y = frame.top - 9 - LINE * number
         for at, (left, _) in line.items():
             mark = timeline.marks[at]
-            x, ink = (
-                frame.x(axes.place(timeline, mark.time)),
-                theme.ink if mark.kind == UPDATE else theme.faint,
-            )
+            x = frame.x(axes.place(timeline, mark.time))
+            ink = theme.ink if mark.kind == UPDATE else theme.faint
             dashes = {"stroke_dasharray": "3 3", "stroke_opacity": 0.7}
             yield _tag("path", d=f"M{x} {y - FONT + 2}V{frame.bottom}", stroke=ink, **dashes)
             offset, anchor = (5, "start") if left == x else (-5, "end")

@@ -121,7 +121,8 @@ class ApptainerDriver(ProcessDriver):
         if repositories := spec.target.cvmfs_repositories:
             await check_cvmfs_in_time(CVMFS, repositories, self._files)
         image = await self.images.ensure_image(spec.target, self._program, self._files)
-        launch, config = await launch_of(spec, self._files), await self._image_config(spec.target, image)
+        launch = await launch_of(spec, self._files)
+        config = await self._image_config(spec.target, image)
         found = await self._capabilities_for(spec.target)
         gpus = (
             await self._files.run("the GPUs", lambda: usable_gpus(spec.gpus, found.user))
@@ -205,7 +206,8 @@ def build_command(
     spec: Spec, program: str, image: Path, gpus: Gpus | None = None, user_name: str = ""
 ) -> Command:
     """Return the command that runs a container. `gpus` are its own."""
-    home, paths = spec.directory, machine_paths(Model.APPTAINER, spec.directory)
+    home = spec.directory
+    paths = machine_paths(Model.APPTAINER, spec.directory)
     scratch = home / SCRATCH
     folders = [home / UNPACKED, *(home / TMP / name for name in PATH_NAMES)]
     binds = [(home / TMP, inside, "") for inside in ("/tmp", "/var/tmp")]  # noqa: S108 (inside the container)

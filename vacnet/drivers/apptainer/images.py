@@ -136,7 +136,8 @@ class ApptainerImages:
             await self._pulls.run(image, lambda: self._pull(image, path, program))
 
     async def _pull(self, image: str, path: Path, program: str) -> None:
-        began, part = time.monotonic(), _partial_path(path)
+        began = time.monotonic()
+        part = _partial_path(path)
         log.info("apptainer.pull", image=image)
         await asyncio.to_thread(shutil.rmtree, part, ignore_errors=True)  # left by a factory that was killed
         try:
@@ -183,11 +184,13 @@ class ApptainerImages:
             raise UnavailableError(pull_problem(image, output.result(), [program, *arguments]))
 
     async def _follow(self, output: asyncio.Task[str], image: str, part: Path) -> None:
-        size, changed = 0, time.monotonic()
+        size = 0
+        changed = time.monotonic()
         while not (await asyncio.wait([output], timeout=LOG_PROGRESS_SECONDS))[0]:
             now = await asyncio.to_thread(disk_bytes, [part])
             if now != size:
-                size, changed = now, time.monotonic()
+                size = now
+                changed = time.monotonic()
                 log.info("apptainer.pulling", image=image, progress=f"{size // MB} MB on disk so far")
             elif time.monotonic() - changed > STALL_SECONDS:
                 text = f"image {image} cannot be pulled: no data arrived for {STALL_SECONDS:.0f} s"
@@ -245,7 +248,8 @@ async def pull_command(
 
 
 def pull_problem(image: str, message: str, command: list[str]) -> Problem:
-    message, by_hand = shorten(message), shlex.join([*command, image])
+    message = shorten(message)
+    by_hand = shlex.join([*command, image])
     remedy = find_remedy(message, _REMEDIES) or f"run `{by_hand}` to see the full error"
     return Problem("image.pull-failed", f"image {image} cannot be pulled: {message}", remedy)
 
@@ -280,7 +284,8 @@ _MAGIC = b"SIF_MAGIC\0"
 def _is_complete(path: Path) -> bool:
     """Return False if a SIF file is cut off. Every container would fail with such an image."""
     with path.open("rb") as file:
-        header, size = file.read(_HEADER.size), os.fstat(file.fileno()).st_size
+        header = file.read(_HEADER.size)
+        size = os.fstat(file.fileno()).st_size
     if len(header) < _HEADER.size:
         return False
     magic, data_at, data_bytes = _HEADER.unpack(header)

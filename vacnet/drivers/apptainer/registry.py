@@ -20,7 +20,8 @@ from vacnet.drivers.apptainer.images import pull_command, pull_problem
 from vacnet.drivers.docker.pull import REGISTRY_SECONDS, WITHDRAWN, is_withdrawn
 from vacnet.problems import Problem
 
-_PROGRESS, _FATAL = "Starting build", "FATAL:"
+_PROGRESS = "Starting build"
+_FATAL = "FATAL:"
 
 
 async def why_not_pullable(settings: ApptainerSettings, image: str, program: str) -> Problem | None:

@@ -99,7 +99,8 @@ class Api(docker.api.APIClient):
     def _read_version(self) -> None:
         data: Json = self.version(api_version=False)
         parts = {part.get("Name"): part.get("Version") for part in data.get("Components") or ()}
-        self._version, self.podman = str(data["ApiVersion"]), str(parts.get(PODMAN, ""))
+        self._version = str(data["ApiVersion"])
+        self.podman = str(parts.get(PODMAN, ""))
 
     def answer(self, request: Callable[[Api], T]) -> T:
         """Send a request, and repeat it if the engine's API version has changed. Passes on library errors."""
@@ -223,7 +224,8 @@ def split_frames(stream: Iterable[bytes]) -> Iterator[bytes]:
     """Split a stream into its frames. An incomplete frame at the end is dropped."""
     buffer = b""
     for chunk in stream:
-        buffer, at = buffer + chunk, 0
+        buffer = buffer + chunk
+        at = 0
         while len(buffer) >= at + _FRAME_HEADER.size:
             end = at + _FRAME_HEADER.size + _FRAME_HEADER.unpack_from(buffer, at)[1]
             if len(buffer) < end:

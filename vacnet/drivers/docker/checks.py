@@ -70,7 +70,8 @@ class ContainerChecks:
         created = await self._client.ask(
             lambda api: api.exec_create(container.id, command, environment=[MARK])
         )
-        check, output = str(created["Id"]), bytearray()
+        check = str(created["Id"])
+        output = bytearray()
         reading = self._client.begin(partial(_read, check=check, output=output, seconds=seconds))
         deadline = time.monotonic() + seconds
         try:

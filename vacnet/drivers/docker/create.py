@@ -101,7 +101,8 @@ class Bind(msgspec.Struct, frozen=True):
 
 def machine_binds(spec: Spec, cvmfs: Path) -> Iterator[Bind]:
     """Yield the binds of a machine that need no label. Its directory has to be prepared before."""
-    paths, home = machine_paths(Model.DOCKER, spec.directory), spec.directory
+    paths = machine_paths(Model.DOCKER, spec.directory)
+    home = spec.directory
     if exists(home / USER_DATA):
         yield Bind(home / USER_DATA, USER_DATA_INSIDE, read_only=True)
     yield Bind(home / MACHINEFEATURES, paths[MACHINEFEATURES], read_only=True)
@@ -267,7 +268,8 @@ def _mount_options(plan: ContainerPlan) -> Iterator[ContainerOption]:
 
 
 def _program_options(spec: Spec, launch: Launch) -> Iterator[ContainerOption]:
-    target, ours = spec.target, payload_variables(spec, Model.DOCKER)
+    target = spec.target
+    ours = payload_variables(spec, Model.DOCKER)
     # Given only a name, `docker run` takes the value from the admin's shell.
     names = [word for name in launch.variables for word in ("--env", name)]
     variables = [f"{name}={value}" for name, value in {**launch.variables, **ours}.items()]
@@ -283,8 +285,10 @@ def _program_options(spec: Spec, launch: Launch) -> Iterator[ContainerOption]:
 
 
 def _limit_options(spec: Spec, settings: DockerSettings) -> Iterator[ContainerOption]:
-    processors, memory = spec.processors, spec.memory_bytes
-    quota, shares = processors * PERIOD_MICROSECONDS, min(processors * SHARES_PER_PROCESSOR, SHARES_MAX)
+    processors = spec.processors
+    memory = spec.memory_bytes
+    quota = processors * PERIOD_MICROSECONDS
+    shares = min(processors * SHARES_PER_PROCESSOR, SHARES_MAX)
     # Not NanoCpus: the engine refuses more of them than the host has processors, but a site may overcommit.
     yield _host_config_option(
         ["--cpu-period", str(PERIOD_MICROSECONDS), "--cpu-quota", str(quota)],

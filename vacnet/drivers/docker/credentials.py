@@ -103,7 +103,8 @@ def _entry(config: Mapping[str, object], key: str) -> Mapping[str, object]:
 
 
 def _from_file(config: Mapping[str, object], key: str, source: str) -> Credentials:
-    entry, registry = _entry(config, key), _entry_registry(key)
+    entry = _entry(config, key)
+    registry = _entry_registry(key)
     found = {field: str(entry[field]) for field in _FIELDS if entry.get(field)}
     if entry.get("auth"):
         found |= _decode_auth(str(entry["auth"]), registry, source)
@@ -115,7 +116,9 @@ def _decode_auth(auth: str, registry: str, source: str) -> Credentials:
     try:
         user, colon, password = b64decode(unwrapped, validate=True).decode().partition(":")
     except ValueError:
-        user, colon, password = "", "", ""
+        user = ""
+        colon = ""
+        password = ""
     if not colon:
         raise UnavailableError(
             "auth-file.bad-entry",

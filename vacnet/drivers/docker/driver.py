@@ -150,7 +150,8 @@ class DockerDriver(EngineDriver[Container]):
     # --- containers ---------------------------------------------------------------------------
 
     async def _snapshot(self) -> Mapping[str, Container]:
-        found, log_driver = await self._client.ask(self._list_corrected), self._starter.log_driver
+        found = await self._client.ask(self._list_corrected)
+        log_driver = self._starter.log_driver
         log_driver.has_stuck_containers = any(map(self._may_wait_for_log_server, found.values()))
         if log_driver.has_stuck_containers:
             self._run("check the log driver", partial(log_driver.note_stuck, self.pulls.settings))
@@ -298,7 +299,8 @@ class DockerDriver(EngineDriver[Container]):
                     partial(self._forbid_restarts, container),
                 )
             observed = self._monitor.of(container.machine_id)
-            observed.boot_wall, observed.engine_started_wall = boot_wall, self._containers.engine_started_wall
+            observed.boot_wall = boot_wall
+            observed.engine_started_wall = self._containers.engine_started_wall
             if container.disk_bytes and failed_by_itself(container) and not observed.disk_checked:
                 observed.over_disk |= await self._is_disk_full(container)
                 observed.disk_checked = True
@@ -383,7 +385,8 @@ class DockerDriver(EngineDriver[Container]):
         self._containers.invalidate(event.container)
         if event.action == "oom":
             observed = self._monitor.of(event.machine_id)
-            observed.oom_event, observed.oom_wall = True, event.at_wall
+            observed.oom_event = True
+            observed.oom_wall = event.at_wall
         elif event.action == "kill" and event.container not in self._signalled:
             is_stop_signal = machine is not None and event.signal == str(signal_number(machine.stop_signal))
             if is_stop_signal or event.signal in _END_SIGNALS:
@@ -435,7 +438,8 @@ class DockerDriver(EngineDriver[Container]):
             self._run(what, partial(self._end_over_disk, container, used))
 
     async def _end_over_disk(self, container: Container, used: int) -> None:
-        machine_id, values = container.machine_id, {"used_bytes": used, "limit_bytes": container.disk_bytes}
+        machine_id = container.machine_id
+        values = {"used_bytes": used, "limit_bytes": container.disk_bytes}
         log.warning("docker.over-disk", machine=machine_id, **values)
         try:
             await asyncio.to_thread(self._monitor.write_over_disk, container, used)
@@ -457,7 +461,8 @@ def _is_paused(container: Container) -> bool:
 
 def describe_engine(info: Mapping[str, Any]) -> str:
     """Describe an engine, and the limits that it cannot enforce."""
-    version, driver = info.get("ServerVersion", "?"), info.get("Driver", "?")
+    version = info.get("ServerVersion", "?")
+    driver = info.get("Driver", "?")
     missing = [_LIMITS[key] for key in _LIMITS if info.get(key) is False]
     unenforced = f"; the kernel does not enforce limits on {', '.join(missing)}" if missing else ""
     cgroup = f"cgroup v{info.get('CgroupVersion', '1')} ({info.get('CgroupDriver', '?')} driver)"

@@ -41,7 +41,8 @@ class ContainerLeaving:
             self._advance(api, container)
 
     def _advance(self, api: Api, container: Container) -> None:
-        number, done = leaving.signal_number(container.stop_signal), dict(self._done)
+        number = leaving.signal_number(container.stop_signal)
+        done = dict(self._done)
         if first := _find_first(container):
             send = partial(self._send, api, container.id, done)
             leaving.Leaving(number, send, done, str(self._home)).advance(first)

@@ -76,7 +76,8 @@ class HostLogDriver:
         """Docker cannot finish a container until its log server has taken the rest of the output."""
 
     def forget_engine(self) -> None:
-        self._name, self._retry_at = None, -math.inf
+        self._name = None
+        self._retry_at = -math.inf
 
     def drop(self, machine_id: str) -> None:
         self._without.discard(machine_id)
@@ -104,7 +105,8 @@ class HostLogDriver:
     def _fail(self, why: str) -> None:
         """Do without the host's driver for a while, so that a log server that is down stops no work."""
         now = time.monotonic()
-        self._retry_at, self._shown_until = now + RETRY_SECONDS, now + FAULT_SHOWN_SECONDS
+        self._retry_at = now + RETRY_SECONDS
+        self._shown_until = now + FAULT_SHOWN_SECONDS
         text = f"workers start without Docker's log driver, so the log server misses their output: {why}"
         self._problem = Problem("log-driver.failed", clean(text), REMEDY)
         if self._throttle.is_due("failure", why, now):

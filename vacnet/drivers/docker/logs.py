@@ -97,7 +97,8 @@ class ConsoleLogs:
         Raises:
             CopyError: the disk is full or has an error.
         """
-        position, began = self._position(container), time.monotonic()
+        position = self._position(container)
+        began = time.monotonic()
         file = _file_state(container.log_path)
         self.copy(api, container)
         ended = time.monotonic()
@@ -110,7 +111,8 @@ class ConsoleLogs:
         Raises:
             CopyError: the disk is full or has an error.
         """
-        position, home = self._position(container), self._machines / container.machine_id
+        position = self._position(container)
+        home = self._machines / container.machine_id
         with position.busy:  # an earlier copy may still be running after its caller gave up
             if is_dir(home):
                 frames = api.log_frames(container.id, format_since(position.at))
@@ -183,13 +185,17 @@ def new_output(frames: Iterable[bytes], position: Position) -> Iterator[bytes]:
 
     Stdout and stderr share a log, so entries may be slightly out of order. They are copied anyway.
     """
-    start, known, tail, first = position.at, position.copied, position.tail, True
+    start = position.at
+    known = position.copied
+    tail = position.tail
+    first = True
     for frame in frames:
         at, output = split_entry(frame)
         if first and start and at > start:
             yield NOTE
         if first and tail:
-            position.copied, position.tail = 0, b""
+            position.copied = 0
+            position.tail = b""
         first = False
         if tail and at == start and known > 0:
             known = known if output in tail else 0
@@ -204,7 +210,8 @@ def new_output(frames: Iterable[bytes], position: Position) -> Iterator[bytes]:
 
 def _combine_output(output: Iterable[bytes], position: Position) -> Iterator[tuple[bytes, int]]:
     """Combine the output of each second into larger pieces, and yield each with the time of its end."""
-    buffer, at = bytearray(), position.at
+    buffer = bytearray()
+    at = position.at
     try:
         for entry in output:
             if buffer and (len(buffer) >= PIECE_BYTES or position.at // 10**9 != at // 10**9):

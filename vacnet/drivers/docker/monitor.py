@@ -110,7 +110,8 @@ class Monitor:
     def measure(self, container: Container) -> Usage:
         observed = self.of(container.machine_id)
         if observed.pid != container.pid or not observed.cgroups:
-            observed.cgroups, observed.pid = cgroups_of(container.pid, container.id), container.pid
+            observed.cgroups = cgroups_of(container.pid, container.id)
+            observed.pid = container.pid
             self._sees_processes |= bool(observed.cgroups)
         counted = processes.counters(observed.cgroups)
         memory = next(filter(None, map(processes.memory_bytes, observed.cgroups)), 0)
@@ -120,7 +121,8 @@ class Monitor:
             observed.usage = usage_with_kills(cpu_seconds, memory, counted)
             observed.memory_peak_bytes = max(memory, peak, observed.memory_peak_bytes)
             if kills > observed.oom_kills:
-                observed.oom_kills, observed.oom_wall = kills, time.time()
+                observed.oom_kills = kills
+                observed.oom_wall = time.time()
         else:  # the totals still hold, but the memory in use is unknown
             observed.usage = msgspec.structs.replace(observed.usage, memory_bytes=0)
         return observed.usage
@@ -162,7 +164,8 @@ class Monitor:
     def read_reasons(self, containers: Iterable[Container]) -> None:
         """Read the saved reasons why we ended containers, and the signals that they got."""
         for container in containers:
-            home, observed = self._machines / container.machine_id, self.of(container.machine_id)
+            home = self._machines / container.machine_id
+            observed = self.of(container.machine_id)
             observed.signalled = read_signalled(home)
             if not container.running:
                 observed.stuck = read_stuck(home)

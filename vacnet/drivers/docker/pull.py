@@ -68,9 +68,12 @@ class PullProgress(msgspec.Struct):
         """Process a line of the engine's output. Malformed lines are ignored."""
         if line.get("error"):
             self.failure = str(line["error"])
-        layer, detail, status = str(line.get("id")), line.get("progressDetail"), str(line.get("status"))
+        layer = str(line.get("id"))
+        detail = line.get("progressDetail")
+        status = str(line.get("status"))
         if status == "Downloading" and isinstance(detail, Mapping):
-            current, total = detail.get("current"), detail.get("total")
+            current = detail.get("current")
+            total = detail.get("total")
             self._downloaded[layer] = current if isinstance(current, int) else 0
             self._sizes[layer] = max(total if isinstance(total, int) else 0, self._downloaded[layer])
         elif status in _DOWNLOADED and layer in self._sizes:
@@ -218,7 +221,8 @@ class ImagePulls:
         except UnavailableError as error:
             if image_registry(image) not in {DEFAULT_REGISTRY, "localhost"}:
                 raise
-            problem, built = error.problem, 'if each host builds the image itself, set pull_policy to "never"'
+            problem = error.problem
+            built = 'if each host builds the image itself, set pull_policy to "never"'
             raise UnavailableError(problem.code, problem.text, f"{problem.remedy}; {built}") from None
 
     async def identify(self, image: str) -> bytes:

@@ -71,7 +71,8 @@ UNRESPONSIVE = Problem(
 DEFAULT_NETWORK = "bridge"
 _RUNNING = frozenset({"running", "paused", "restarting", "stopping"})
 """Only Podman has `stopping`."""
-_NAME, _UUID = LABEL_PREFIX + "name", LABEL_PREFIX + "uuid"
+_NAME = LABEL_PREFIX + "name"
+_UUID = LABEL_PREFIX + "uuid"
 _SIZING_DRIVERS = frozenset({"overlay2", "btrfs", "zfs", "devicemapper", "vfs"})
 """Storage drivers that enforce the size of a layer, or refuse it. containerd's store silently ignores it."""
 
@@ -136,12 +137,11 @@ class Container(EngineObject):
 
 def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
     """Parse the engine's answer to an inspection of a machine's container."""
-    state, host, config = (
-        json_object(data, "State"),
-        json_object(data, "HostConfig"),
-        json_object(data, "Config"),
-    )
-    labels, driver = json_object(config, "Labels"), json_object(data, "GraphDriver")
+    state = json_object(data, "State")
+    host = json_object(data, "HostConfig")
+    config = json_object(data, "Config")
+    labels = json_object(config, "Labels")
+    driver = json_object(data, "GraphDriver")
     upper = json_object(driver, "Data").get("UpperDir")
     mounts = [one for one in data.get("Mounts") or () if _is_own_volume(one)]
     return Container(
@@ -226,7 +226,8 @@ class ContainerList:
 
     def refresh(self, api: Api) -> Mapping[str, Container]:
         """Return our containers by machine id. Errors of the Docker library are passed on."""
-        stale, self._stale = self._stale, set()
+        stale = self._stale
+        self._stale = set()
         try:
             self._containers = {found.machine_id: found for found in self._find(api, stale)}
             found = self._containers.values()
@@ -307,7 +308,8 @@ class ContainerList:
 
 def is_copy(api: Api, row: Mapping[str, Any]) -> bool:
     """Return True if a container has a machine's labels only because it inherited them from its image."""
-    labels, image = row.get("Labels") or {}, row.get("ImageID")
+    labels = row.get("Labels") or {}
+    image = row.get("ImageID")
     if not image or labels.get(_NAME) in {name.lstrip("/") for name in row.get("Names") or ()}:
         return False  # it has the machine's name, so it is the original
     with suppress(_api_error_class()):
@@ -389,10 +391,8 @@ class ContainerEvidence(msgspec.Struct, kw_only=True):
 
 
 def describe(container: Container, evidence: ContainerEvidence) -> MachineStatus:
-    number, ended_wall = (
-        signal_number(container.stop_signal),
-        None if container.running else container.ended_wall,
-    )
+    number = signal_number(container.stop_signal)
+    ended_wall = None if container.running else container.ended_wall
     return MachineStatus(
         machine_id=container.machine_id,
         labels=container.labels,
@@ -414,7 +414,8 @@ def describe_as_running(container: Container, evidence: ContainerEvidence) -> Ma
 
 
 def _ending_fields(container: Container, evidence: ContainerEvidence) -> dict[str, Any]:
-    out_of_memory, over_disk = _out_of_memory(container, evidence), _over_disk(container, evidence)
+    out_of_memory = _out_of_memory(container, evidence)
+    over_disk = _over_disk(container, evidence)
     used = max(container.memory_limit_bytes, evidence.memory_peak_bytes)
     # The cgroup is gone, so only the engine knows of a kill since the last measurement.
     kills = max(evidence.oom_kills, int(container.oom_killed or evidence.oom_event))
@@ -458,7 +459,8 @@ def _out_of_memory(container: Container, evidence: ContainerEvidence) -> bool:
     reported = container.oom_killed or evidence.oom_event or evidence.oom_kills > 0
     if not reported or container.never_ran or container.exit_code == 0:
         return False
-    last, ended = evidence.oom_wall, container.ended_wall
+    last = evidence.oom_wall
+    ended = container.ended_wall
     continued = last is not None and ended is not None and ended - last > OUTLIVED_SECONDS
     return not (continued and _lost_reason(container, evidence))
 

@@ -120,7 +120,8 @@ def missing_hosts(wanted: str, found: str) -> list[str] | None:
 
     Returns None if the networks differ in anything else that matters to machines, apart from IPv6.
     """
-    (places, hosts), (found_places, found_hosts) = _parse_network(wanted), _parse_network(found)
+    places, hosts = _parse_network(wanted)
+    found_places, found_hosts = _parse_network(found)
     if places != found_places:
         return None
     return [hosts[host] for host in hosts if host not in found_hosts]

@@ -105,7 +105,9 @@ def machine_disks(spec: Spec, image: DiskImage, image_bytes: int, seed: bytes = 
         image_bytes: the size of the image's disk, as the guest sees it.
         seed: the content of its seed disk; empty if it has none.
     """
-    layout, target, home = LAYOUTS[spec.target.machine_model], spec.target, spec.directory
+    layout = LAYOUTS[spec.target.machine_model]
+    target = spec.target
+    home = spec.directory
     wanted = spec.disk_bytes // SECTOR * SECTOR
     if layout.from_cd:
         size = wanted or spec.processors * EMPTY_ROOT_BYTES_PER_PROCESSOR // SECTOR * SECTOR
@@ -132,7 +134,8 @@ def machine_disks(spec: Spec, image: DiskImage, image_bytes: int, seed: bytes = 
         )
         disks = [root]
         if layout.scratch and wanted:
-            path, device = home / SCRATCH_DISK, target.scratch_device
+            path = home / SCRATCH_DISK
+            device = target.scratch_device
             disks.append(Disk(path=path, format="raw", device=device, size_bytes=wanted))
     if seed:
         # IDE has four drives, which differ in the last letter of their names.
@@ -247,9 +250,12 @@ _CLUSTERS = 4
 SIZE_MAX = CLUSTER // _ENTRY * _BYTES_OF_L1_ENTRY
 """The largest disk with an L1 table of one cluster: 4 TiB."""
 
-_BOOT_SIGNATURE_AT, _BOOT_SIGNATURE = 510, b"\x55\xaa"
-_VOLUME_AT, _VOLUME = 16 * 2048 + 1, b"CD001"
-_BOOT_RECORD_AT, _BOOT_RECORD = 17 * 2048 + 7, b"EL TORITO SPECIFICATION"
+_BOOT_SIGNATURE_AT = 510
+_BOOT_SIGNATURE = b"\x55\xaa"
+_VOLUME_AT = 16 * 2048 + 1
+_VOLUME = b"CD001"
+_BOOT_RECORD_AT = 17 * 2048 + 7
+_BOOT_RECORD = b"EL TORITO SPECIFICATION"
 
 
 _CONVERT = "`qemu-img convert -O qcow2 IMAGE NEW_IMAGE`"
@@ -330,7 +336,8 @@ def overlay(base: Path, base_format: str, size_bytes: int) -> bytes:
     Raises:
         UnavailableError: the path is too long or the disk too large.
     """
-    path, name = os.fsencode(base), base_format.encode()
+    path = os.fsencode(base)
+    name = base_format.encode()
     extensions = struct.pack(">II", _BACKING_FORMAT, len(name)) + name.ljust(8, b"\0") + bytes(8)
     path_at = HEADER_BYTES + len(extensions)
     if size_bytes > SIZE_MAX:

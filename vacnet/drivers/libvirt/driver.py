@@ -273,7 +273,8 @@ class LibvirtDriver(EngineDriver[Domain]):
     # --- status -------------------------------------------------------------------------------
 
     async def _describe(self, domains: Sequence[Domain]) -> Mapping[str, MachineStatus]:
-        ignored_at, requested_at = time.monotonic() - SHUTDOWN_SECONDS, self._shutdown_requested_at
+        ignored_at = time.monotonic() - SHUTDOWN_SECONDS
+        requested_at = self._shutdown_requested_at
         self._shutdown_requested_at = {
             domain.id: requested_at[domain.id]
             for domain in domains
@@ -292,7 +293,8 @@ class LibvirtDriver(EngineDriver[Domain]):
         return {domain.machine_id: status.describe(domain, known) for domain, known in pairs}
 
     def _evidence(self, domain: Domain) -> DomainEvidence:
-        home, usage = self._machines / domain.machine_id, self._usages.get(domain.machine_id, Usage())
+        home = self._machines / domain.machine_id
+        usage = self._usages.get(domain.machine_id, Usage())
         if domain.running:
             return DomainEvidence(boot_id=self._boot_id, usage=usage)
         return DomainEvidence(
@@ -408,7 +410,8 @@ def _start(connection: Connection, uuid: str) -> None:
 
 def _delete(connection: Connection, domain: Domain) -> None:
     """End and undefine a domain, including checkpoints and snapshots that others have made."""
-    library, handle = client.load(), _find(connection, domain)
+    library = client.load()
+    handle = _find(connection, domain)
     try:
         handle.destroy()
     except library.libvirtError as error:

@@ -93,7 +93,8 @@ class OwnNetwork:
     def grow(self, machines: int) -> None:
         """Provide addresses for more machines from the next start on. Their number never decreases."""
         if machines > self.machines:
-            self.machines, self._xml = machines, network_xml(self.names, machines)
+            self.machines = machines
+            self._xml = network_xml(self.names, machines)
 
     @property
     def is_made(self) -> bool:
@@ -247,7 +248,8 @@ class OwnNetwork:
     def _start_dnsmasq(self, connection: Connection) -> None:
         """Set the first machine's address to the same value, which makes libvirt start a missing dnsmasq."""
         library = load()
-        modify, hosts = library.VIR_NETWORK_UPDATE_COMMAND_MODIFY, library.VIR_NETWORK_SECTION_IP_DHCP_HOST
+        modify = library.VIR_NETWORK_UPDATE_COMMAND_MODIFY
+        hosts = library.VIR_NETWORK_SECTION_IP_DHCP_HOST
         host = next(ET.fromstring(self._xml).iter("host"))  # noqa: S314 (our own)
         network = connection.networkLookupByName(self.names.network)
         network.update(modify, hosts, -1, ET.tostring(host, encoding="unicode"))
@@ -325,7 +327,8 @@ class OwnNetwork:
 def _add_hosts(network: Any, hosts: Iterable[str]) -> None:
     """Add addresses for more machines to a running network."""
     library = load()
-    add, section = library.VIR_NETWORK_UPDATE_COMMAND_ADD_LAST, library.VIR_NETWORK_SECTION_IP_DHCP_HOST
+    add = library.VIR_NETWORK_UPDATE_COMMAND_ADD_LAST
+    section = library.VIR_NETWORK_SECTION_IP_DHCP_HOST
     flags = library.VIR_NETWORK_UPDATE_AFFECT_LIVE | library.VIR_NETWORK_UPDATE_AFFECT_CONFIG
     for host in hosts:
         network.update(add, section, -1, host, flags)

@@ -39,7 +39,8 @@ def take_picture(connection: Connection, uuid: str) -> bytes:
         libvirtError: libvirt returned an error.
         UnavailableError: the picture is too large, or in an unknown format.
     """
-    stream, sent = connection.newStream(0), bytearray()
+    stream = connection.newStream(0)
+    sent = bytearray()
     connection.lookupByUUIDString(uuid).screenshot(stream, 0, 0)
     while chunk := stream.recv(_CHUNK_BYTES):
         sent += chunk

@@ -121,7 +121,8 @@ class DomainStarter:
         log.debug("libvirt.xml", id=spec.id, xml=xml)
 
     async def _plan(self, spec: Spec, *, in_use: bool) -> DomainPlan:
-        found, card = await self.host(), self._network_card(spec)
+        found = await self.host()
+        card = self._network_card(spec)
         await check_host_mounts(spec.target, self.files)
         image = await self._images.hold(spec.target, spec.directory)
         if self._as_root and (why := await asyncio.to_thread(disks.find_unreadable, image.path, found.user)):
@@ -218,11 +219,13 @@ class DomainStarter:
 
     def _no_cernvm_error(self) -> UnavailableError:
         """Return the error for a CernVM under user-mode networking, with how to get the other kind."""
-        text, remedy = "CernVM images need the factory's own network", AS_ROOT
+        text = "CernVM images need the factory's own network"
+        remedy = AS_ROOT
         if self._as_root and self.settings.network == "user":
             remedy = 'remove network = "user" from [runtimes.libvirt]'
         elif self._no_network:
-            text, remedy = f"{text}, but {self._no_network.text}", self._no_network.remedy
+            text = f"{text}, but {self._no_network.text}"
+            remedy = self._no_network.remedy
         return UnavailableError("network.needed-by-cernvm", text, remedy)
 
 
@@ -233,7 +236,8 @@ def _check_name(connection: Connection, spec: Spec) -> None:
         NameTakenError: another domain has the name.
     """
     handle = connection.lookupByName(spec.name)
-    uuid, labels = handle.UUIDString(), status.fetch_labels(handle)
+    uuid = handle.UUIDString()
+    labels = status.fetch_labels(handle)
     if uuid == spec.uuid:
         return
     rename = f"shut that domain down and rename it with `virsh domrename {spec.name} NAME`"
@@ -307,7 +311,8 @@ class MetadataClients:
                 if not domain.has_own_port:
                     self._service.add_client(_client_on_network(spec, card))
             for domain, card, spec in found:
-                own_network, port = not domain.has_own_port, domain.metadata_port
+                own_network = not domain.has_own_port
+                port = domain.metadata_port
                 try:
                     await self.add(spec, card, own_network=own_network, port=port)
                 except UnavailableError as error:

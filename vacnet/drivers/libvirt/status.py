@@ -186,7 +186,8 @@ class DomainList:
             libvirtError: libvirt returned an error, or stopped before the list was complete.
         """
         if connection is not self._connection:
-            self._connection, self._ran = connection, set()
+            self._connection = connection
+            self._ran = set()
         handles = {handle.UUIDString(): handle for handle in connection.listAllDomains(0)}
         self._labels = {uuid: self._labels[uuid] for uuid in self._labels if uuid in handles}
         found = {one.machine_id: one for one in self._find(handles)}

@@ -97,7 +97,8 @@ class Cloud:
         self, service: str, path: str, kind: type[T], query: Mapping[str, str] = {}, version: str = VERSION
     ) -> tuple[T, ...]:
         """Return the objects on all pages of a list, such as `/servers/detail`; raises like `send`."""
-        key, found = path.split("/")[1].replace("-", "_"), dict[object, T]()
+        key = path.split("/")[1].replace("-", "_")
+        found = dict[object, T]()
         for _ in range(PAGES_MAX):
             page = self._decode(await self._call(service, "GET", path, version, params=query), dict[str, Any])
             try:

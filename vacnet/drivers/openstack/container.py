@@ -89,7 +89,8 @@ def container_user_data(
         pin: see `WayBack`.
         home: the machine's directory in the server.
     """
-    target, metadata = spec.target, MachineMetadata(MetadataClient(spec=spec))
+    target = spec.target
+    metadata = MachineMetadata(MetadataClient(spec=spec))
     is_docker = target.machine_model is Model.DOCKER
     engine = _docker(spec, settings or DockerSettings(), home) if is_docker else _apptainer(spec, home)
     uploads = {file: name for name, file in REPORTS.items()}
@@ -161,7 +162,8 @@ def _docker(spec: Spec, settings: DockerSettings, home: Path) -> _Engine:
         _, _, _, *arguments = shlex.split(plan.command_line())  # after `docker run --detach`
         create = f'{program} create "$@"'
         if needs_launch(spec.target):  # that adds the image and the command
-            create, arguments = f"with_launch {create}", arguments[: -1 - len(plan.command)]
+            create = f"with_launch {create}"
+            arguments = arguments[: -1 - len(plan.command)]
         create += f" {_quote((*more, *arguments), spec, home)}"
         create = profile + create if spec.target.allow_containers else create
         functions[f"create_{program}"] = _set_gpu_arguments(plan) + create

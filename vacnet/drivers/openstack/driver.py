@@ -116,7 +116,8 @@ class OpenStackDriver(EngineDriver[Server]):
         self.project = Project(self.cloud, settings)
         self.listed = ServerList(self.cloud, self._ledger, self._machines, factory, space)
         self.sweeper = Sweeper(self.cloud, self._ledger, self.listed, self._poll_soon)
-        self._images, self._metadata = images, metadata
+        self._images = images
+        self._metadata = metadata
         self._docker = DockerSettings()
         self._files = HangSafeReader()
         self._named = NamedImages(self.cloud, home / "image-owners")
@@ -199,10 +200,8 @@ class OpenStackDriver(EngineDriver[Server]):
 
     def _judge(self, server: Server) -> Server:
         """Mark a server that has been building or paused for too long, or that is no longer wanted."""
-        seconds, build_seconds = (
-            self._listed_at - self._since[server.id, server.status],
-            self.project.settings.build_seconds,
-        )
+        seconds = self._listed_at - self._since[server.id, server.status]
+        build_seconds = self.project.settings.build_seconds
         is_building = server.status == BUILD or (server.status == UNKNOWN and not server.began)
         if is_building and server.machine_id in self._cancelled:
             return dataclasses.replace(server, overdue=CANCELLED)
@@ -240,7 +239,8 @@ class OpenStackDriver(EngineDriver[Server]):
         memory_bytes = max(spec.memory_bytes, image.min_ram * MIB)
         needs = Needs(spec.processors, memory_bytes, spec.disk_bytes, spec.target.gpus, image.root_bytes)
         choice = await self._reserve(spec.id, needs)
-        settings, networks = self.project.settings, self.project.networks
+        settings = self.project.settings
+        networks = self.project.networks
         body = server_request(
             spec,
             settings,
@@ -312,7 +312,8 @@ class OpenStackDriver(EngineDriver[Server]):
             log.info("openstack.create", id=spec.id, server=created.server.id, flavor=flavor)
 
     async def _find_image(self, spec: Spec) -> Image:
-        target, settings = spec.target, self.project.settings
+        target = spec.target
+        settings = self.project.settings
         if is_container(target):
             of_site = {"image_sha256": "", "image_sha512": "", "image_signing_dn": "", "image_pipe": ""}
             target = replace(

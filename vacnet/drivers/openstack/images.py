@@ -24,7 +24,8 @@ from vacnet.tasks import Tasks
 
 PROJECT_IMAGE = "image:"
 """An image's name begins with this if the cloud already has it."""
-ACTIVE, COMMUNITY = "active", "community"
+ACTIVE = "active"
+COMMUNITY = "community"
 FRESH_SECONDS = 60.0
 """How long Glance's answer about an image is used."""
 
@@ -139,7 +140,8 @@ class NamedImages:
     def __init__(self, cloud: Cloud, owners_file: Path) -> None:
         """`owners_file` keeps whose image each name has meant, so that no stranger can take a name over."""
         self.pipes: Sequence[PipeSource] = ()
-        self._cloud, self._owners_file = cloud, owners_file
+        self._cloud = cloud
+        self._owners_file = owners_file
         self._owners: dict[str, str | None] = {}
         with suppress(OSError, msgspec.DecodeError):
             self._owners = msgspec.json.decode(owners_file.read_bytes(), type=dict[str, str | None])
@@ -186,7 +188,8 @@ class NamedImages:
             self._owners[name] = owner
             with suppress(OSError):  # a full disk
                 await asyncio.to_thread(_save, self._owners_file, msgspec.json.encode(self._owners))
-        self._found[name], self._found_at[name] = images, time.monotonic()
+        self._found[name] = images
+        self._found_at[name] = time.monotonic()
 
 
 def _save(path: Path, content: bytes) -> None:

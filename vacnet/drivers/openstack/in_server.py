@@ -19,7 +19,8 @@ def main(words: list[str]) -> None:
     first = processes.find_process(int(words[0])) if words else None
     if first is None:
         return
-    number, began = leaving.signal_number("".join(words[1:])), time.monotonic()
+    number = leaving.signal_number("".join(words[1:]))
+    began = time.monotonic()
     request = leaving.Leaving(number, lambda one, sent: processes.send(one.process, sent), {})
     while (now := processes.find_process(first.pid)) and now.alive and now.start == first.start:
         request.advance(now)

@@ -43,7 +43,8 @@ def launch_script(spec: Spec, launch: Launch) -> bytes:
         UnavailableError: a variable cannot be passed on.
     """
     check_variables(launch)
-    target, ours = spec.target, payload_variables(spec, Model.DOCKER)
+    target = spec.target
+    ours = payload_variables(spec, Model.DOCKER)
     variables = {name: value for name, value in launch.variables.items() if name not in ours}
     exported = {name: value for name, value in variables.items() if not _fits_a_line(value)}
     lines = "".join(f"{name}={value}\n" for name, value in variables.items() if name not in exported)
@@ -83,7 +84,8 @@ def _fits_a_line(value: str) -> bool:
 @cache
 def _leaving_program() -> str:
     """Return `in_server.py` and its modules in base64, as an archive that Python runs. Blocks."""
-    here, packed = Path(__file__).parent, io.BytesIO()
+    here = Path(__file__).parent
+    packed = io.BytesIO()
     with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr("__main__.py", (here / "in_server.py").read_bytes())
         for package in Path(PACKED[0]).parents[:-1]:

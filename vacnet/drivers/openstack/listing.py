@@ -35,8 +35,11 @@ class ServerList:
         """`machines` has the machines' directories; `factory` and `space` are the names in the labels."""
         self.servers: Mapping[str, Server] = {}
         """By machine id. It includes discarded ones, and those that are gone but still in the ledger."""
-        self._cloud, self._ledger, self._machines = cloud, ledger, machines
-        self._factory, self._space = factory, space
+        self._cloud = cloud
+        self._ledger = ledger
+        self._machines = machines
+        self._factory = factory
+        self._space = space
         self._full_at = -math.inf
         self._since_wall = 0.0
         self._doubted: set[str] = set()
@@ -50,7 +53,8 @@ class ServerList:
 
     async def update(self) -> None:
         """Ask the cloud, and note in the ledger what it says; raises like `Cloud.send`."""
-        began, doubted = time.monotonic(), set(self._doubted)
+        began = time.monotonic()
+        doubted = set(self._doubted)
         is_full, found = await self._list(began)
         since_wall = began + self._cloud.clock_offset - OVERLAP_SECONDS
         by_id = {server.id: server for server in found}
@@ -70,17 +74,22 @@ class ServerList:
             if not server.gone and machine_id not in self._unanswered:
                 await self._ledger.note(server, self._cloud.login.scope)
         kept = {key: server for key, server in self.servers.items() if key in self._ledger.entries}
-        self.servers, self._doubted = kept | news, self._doubted - doubted
-        self._since_wall, self._full_at = since_wall, began if is_full else self._full_at
+        self.servers = kept | news
+        self._doubted = self._doubted - doubted
+        self._since_wall = since_wall
+        self._full_at = began if is_full else self._full_at
 
     async def _ask_for(self, missing: Sequence[Server]) -> dict[str, Server]:
         """Ask for servers that a list has left out, as lists do while a part of the cloud is down.
 
         After one gets no answer, the others wait, so that they do not hold up the servers that can be seen.
         """
-        found, unanswered, has_failed = dict[str, Server](), dict[str, float](), False
+        found = dict[str, Server]()
+        unanswered = dict[str, float]()
+        has_failed = False
         for last in sorted(missing, key=lambda one: self._unanswered.get(one.machine_id, -math.inf)):
-            key, now = last.machine_id, time.monotonic()
+            key = last.machine_id
+            now = time.monotonic()
             if has_failed or (key in self._unanswered and now < self._failed_at + self.retry_seconds):
                 unanswered[key] = self._unanswered.get(key, now)
             else:
@@ -88,7 +97,9 @@ class ServerList:
                     found[key] = await self._follow(last, await find_server(self._cloud, last.id))
                     continue
                 except LostAnswerError:
-                    has_failed, self._failed_at, unanswered[key] = True, time.monotonic(), now
+                    has_failed = True
+                    self._failed_at = time.monotonic()
+                    unanswered[key] = now
             found[key] = last if last.began else dataclasses.replace(last, status=UNKNOWN)
         self._unanswered = unanswered
         return found

@@ -21,7 +21,10 @@ from vacnet.drivers.base import AwayError
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
-COMPUTE, IMAGE, NETWORK, VOLUME = "compute", "image", "network", "block-storage"
+COMPUTE = "compute"
+IMAGE = "image"
+NETWORK = "network"
+VOLUME = "block-storage"
 SECTION = "[runtimes.openstack]"
 NO_SERVICE = "openstack.no-service"
 REFUSED = "openstack.login-refused"
@@ -72,7 +75,8 @@ class Login:
         """Of the last login."""
         self.open_regions: tuple[str, ...] = ()
         """The regions that the cloud has, if `clouds.yaml` names none."""
-        self._name, self._file = name, file
+        self._name = name
+        self._file = file
         self._lock = threading.Lock()
         self._config: Any = None
         self._refusal: _Refusal | None = None
@@ -86,7 +90,8 @@ class Login:
             seconds: the time limit of a login.
         """
         with self._lock:
-            config, self._config = self._config or _read_cloud(self._name, self._file, seconds), None
+            config = self._config or _read_cloud(self._name, self._file, seconds)
+            self._config = None
             self._check_refusal(config)
             try:
                 session = config.get_session()
@@ -98,7 +103,8 @@ class Login:
             self._refusal = None
             if scope.differs_from(wanted):
                 raise self._refuse(config, self._elsewhere(scope, wanted), RETRY_SECONDS[:1])
-            self._config, self.scope = config, scope
+            self._config = config
+            self.scope = scope
         if not address:
             text = f"cloud {self._name} has no {service} service"
             raise UnavailableError(NO_SERVICE, text, "check region_name and interface in clouds.yaml")
@@ -146,7 +152,8 @@ class Login:
         return self._refuse(config, Problem(why.code, why.text, remedy), PASSWORD_RETRY_SECONDS)
 
     def _refuse(self, config: Any, why: Problem, waits: tuple[float, ...]) -> UnavailableError:
-        last, credentials = self._refusal, _credentials(config)
+        last = self._refusal
+        credentials = _credentials(config)
         count = last.count + 1 if last and last.credentials == credentials else 0
         self._refusal = _Refusal(
             credentials, count, time.monotonic() + waits[min(count, len(waits) - 1)], why

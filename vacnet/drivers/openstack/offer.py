@@ -56,7 +56,9 @@ class Chooser:
     def __init__(
         self, flavors: Sequence[Flavor], room: Room, shortages: Shortages, settings: OpenStackSettings
     ) -> None:
-        self._room, self._shortages, self._settings = room, shortages, settings
+        self._room = room
+        self._shortages = shortages
+        self._settings = settings
         self._counts = {flavor.id: room.count(flavor.amount) for flavor in flavors}
         # First those of which most fit: one of few cores may use up the quota of memory.
         self._flavors = sorted(flavors, key=self.count, reverse=True)
@@ -86,7 +88,8 @@ class Chooser:
 
     def sizes(self, target: Target) -> Mapping[int, Flavor]:
         """Return the flavors that a target could get now, by the most processors of a machine in each."""
-        found, least = dict[int, Flavor](), target.min_processors
+        found = dict[int, Flavor]()
+        least = target.min_processors
         with suppress(UnavailableError):  # no flavor is large enough for more
             while least <= target.max_processors:
                 flavor = self.choose(Needs.of(target, least)).flavor
@@ -94,7 +97,8 @@ class Chooser:
                     break
                 larger = range(min(target.max_processors, flavor.vcpus), least - 1, -1)
                 most = next(one for one in larger if Needs.of(target, one).are_met_by(flavor, self._settings))
-                found[most], least = flavor, most + 1
+                found[most] = flavor
+                least = most + 1
         return found
 
     def why_idle(self, target: Target) -> Problem | None:
@@ -102,7 +106,8 @@ class Chooser:
         sizes = self.sizes(target)
         if not sizes or target.gpus or _use(sizes, processors := _best_size(sizes)) >= USE_MIN:
             return None
-        flavor, needs = sizes[processors], Needs.of(target, processors)
+        flavor = sizes[processors]
+        needs = Needs.of(target, processors)
         text = (
             f"a machine of {target.name} has {plural(processors, 'processor')}, but uses {flavor.vcpus} "
             f"cores of the quota (flavor {flavor.name})"
@@ -128,7 +133,10 @@ def _best_size(sizes: Mapping[int, Flavor]) -> int:
 
 def make_offer(chooser: Chooser, held: int, targets: Sequence[Target]) -> Offer:
     """Work out what there is room for; `held` are the processors of the factory's machines."""
-    free, largest, no_room, unfit = 0, dict[str, int](), dict[str, str](), dict[str, str]()
+    free = 0
+    largest = dict[str, int]()
+    no_room = dict[str, str]()
+    unfit = dict[str, str]()
     for target in targets:
         try:
             smallest = chooser.choose(Needs.of(target, target.min_processors)).flavor

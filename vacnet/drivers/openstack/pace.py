@@ -42,7 +42,8 @@ class Pace:
     def __init__(self, per_second: float) -> None:
         self.per_second = per_second
         self._lowered = math.inf
-        self._lowered_at, self._sent_at = time.monotonic(), -math.inf
+        self._lowered_at = time.monotonic()
+        self._sent_at = -math.inf
         self._queue = asyncio.Lock()
         self._pauses: dict[str, _Pause] = {}
 
@@ -58,14 +59,16 @@ class Pace:
 
     def note_refusal(self, service: str, sent_at: float, why: Problem, seconds: float) -> None:
         """Leave a service alone; `seconds` is 0 if it did not say for how long."""
-        last, now = self._pauses.get(service), time.monotonic()
+        last = self._pauses.get(service)
+        now = time.monotonic()
         if last and sent_at <= last.at:  # requests that were under way together count as one
             return
         seconds = seconds or (2 * last.seconds if last else FIRST_PAUSE_SECONDS)
         self._pauses[service] = _Pause(
             last.first_at if last else now, now, min(seconds, PAUSE_SECONDS_MAX), why
         )
-        self._lowered, self._lowered_at = max(RATE_MIN, self._rate() / (1 if last else 2)), now
+        self._lowered = max(RATE_MIN, self._rate() / (1 if last else 2))
+        self._lowered_at = now
 
     def note_answer(self, service: str, sent_at: float) -> None:
         """Note that a service has taken a request."""

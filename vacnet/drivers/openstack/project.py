@@ -89,7 +89,8 @@ class Project:
         await self._reads.close()
 
     async def _read(self) -> None:
-        now, settings = time.monotonic(), self.settings
+        now = time.monotonic()
+        settings = self.settings
         if now >= self._quota_at + self.quota_seconds:
             before = self._own()
             quota = await read_quota(self._cloud)
@@ -129,7 +130,8 @@ class Project:
         if (cause := about(refusal)) is About.NAME:
             return NameTakenError("name.refused", text, "the next machine gets another name")
         if cause is not None:
-            flavor_id, zone = choice.flavor.id, choice.zone
+            flavor_id = choice.flavor.id
+            zone = choice.zone
             self._shortages.note_refusal(
                 ANY if cause is About.ZONE else flavor_id, ANY if cause is About.FLAVOR else zone
             )

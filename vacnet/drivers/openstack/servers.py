@@ -22,7 +22,11 @@ from vacnet.machines.spec import LABEL_PREFIX
 
 TAG = "vacnet"
 """All servers and images of all factories have this tag."""
-ACTIVE, BUILD, ERROR, SHUTOFF, UNKNOWN = "ACTIVE", "BUILD", "ERROR", "SHUTOFF", "UNKNOWN"
+ACTIVE = "ACTIVE"
+BUILD = "BUILD"
+ERROR = "ERROR"
+SHUTOFF = "SHUTOFF"
+UNKNOWN = "UNKNOWN"
 PAUSED_STATES = frozenset({"PAUSED", "SUSPENDED"})
 _ENDED_STATES = frozenset({SHUTOFF, ERROR, "SHELVED", "SHELVED_OFFLOADED"})
 _DELETED_STATES = frozenset({"DELETED", "SOFT_DELETED"})

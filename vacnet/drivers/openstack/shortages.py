@@ -62,7 +62,8 @@ class Shortages:
 
     def choose(self, flavors: Sequence[Flavor], settings: OpenStackSettings) -> Choice:
         """Return the first flavor that is not avoided in all zones; else what was refused longest ago."""
-        best, avoided = flavors[0], list[Choice]()
+        best = flavors[0]
+        avoided = list[Choice]()
         for flavor in flavors:
             is_near = flavor.vcpus <= CORES_FACTOR * best.vcpus and flavor.ram <= MEMORY_FACTOR * best.ram
             if is_near or settings.flavors:

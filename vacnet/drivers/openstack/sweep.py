@@ -50,7 +50,10 @@ class Sweeper:
     def __init__(
         self, cloud: Cloud, ledger: Ledger, listed: ServerList, poll_soon: Callable[[str], None]
     ) -> None:
-        self._cloud, self._ledger, self._listed, self._poll_soon = cloud, ledger, listed, poll_soon
+        self._cloud = cloud
+        self._ledger = ledger
+        self._listed = listed
+        self._poll_soon = poll_soon
         self._tried: dict[tuple[str, bool], tuple[float, float]] = {}
         """When it was first and last tried to delete a machine's server (True) or the rest (False)."""
         self._warnings = Throttle()
@@ -72,7 +75,8 @@ class Sweeper:
     async def run(self) -> None:
         """Make one attempt for each discarded machine that is due."""
         for machine_id in list(filter(self._ledger.is_discarded, self._ledger.entries)):
-            entry, server = self._ledger.entries[machine_id], self._listed.servers.get(machine_id)
+            entry = self._ledger.entries[machine_id]
+            server = self._listed.servers.get(machine_id)
             try:
                 if server is not None and not server.gone:
                     if self._is_due(machine_id, is_server=True):

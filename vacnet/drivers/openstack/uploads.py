@@ -168,7 +168,8 @@ class Uploads:
 
     async def _create(self, wanted: _Wanted) -> tuple[Image, bool]:
         """Return the image that is to hold the file, and whether it has just been created."""
-        project, day = (await self._cloud.scope()).project, int(time.time() // DAY_SECONDS)
+        project = (await self._cloud.scope()).project
+        day = int(time.time() // DAY_SECONDS)
         own = {"vacnet_factory": self._factory, "vacnet_pipe": wanted.pipe, "vacnet_variant": wanted.variant}
         body = {
             **wanted.properties,

@@ -22,8 +22,10 @@ def equivalent_command(plan: Plan) -> str:
     also the files and links of `ordinary`. `M` is the machine's directory. The command contains no secrets,
     and so not the target's variables.
     """
-    user, home = plan["user"], plan["directory"]
-    owner, become = list[str](), list[str]()
+    user = plan["user"]
+    home = plan["directory"]
+    owner = list[str]()
+    become = list[str]()
     if user is not None:
         owner = ["-o", str(user["uid"]), "-g", str(user["gid"])]
         groups = ",".join(map(str, user["groups"]))

@@ -72,7 +72,8 @@ def main() -> None:
 
 def _join(request: Request) -> None:
     """Become a process of the machine, but for its PID name space."""
-    plan, proc = request["plan"], f"/proc/{request['pid']}"
+    plan = request["plan"]
+    proc = f"/proc/{request['pid']}"
     kinds = ("net", *(_CONFINING if request["is_confined"] else ()))
     spaces = [os.open(f"{proc}/ns/{kind}", os.O_RDONLY) for kind in kinds if _differs(proc, kind)]
     user = os.open(f"{proc}/ns/user", os.O_RDONLY) if spaces and _differs(proc, "user") else None
@@ -125,7 +126,8 @@ def _run(request: Request, factory: int) -> processes.Values:
 
 
 def _execute(request: Request, output: int) -> None:
-    program, code = request["command"][0], NOT_EXECUTABLE
+    program = request["command"][0]
+    code = NOT_EXECUTABLE
     try:
         os.setsid()
         system_calls.die_with_parent()
@@ -141,7 +143,8 @@ def _execute(request: Request, output: int) -> None:
 
 def _wait(request: Request, pid: int, source: int, factory: int) -> tuple[bool, bytes]:
     """Return whether the command has ended in time, and the end of its output."""
-    ended, said = system_calls.pidfd_open(pid), b""
+    ended = system_calls.pidfd_open(pid)
+    said = b""
     deadline = time.monotonic() + request["seconds"]
     while (left := deadline - time.monotonic()) > 0:
         ready = select.select([source, ended, factory], [], [], left)[0]

@@ -101,7 +101,8 @@ def _find_first(folder: EngineFolder, *, is_confined: bool) -> Process:
 
 async def _ask_checker(request: Request) -> _Answer:
     command, variables = small_python("vacnet.drivers.process.checker")
-    loop, answer = asyncio.get_running_loop(), b""
+    loop = asyncio.get_running_loop()
+    answer = b""
     ours, theirs = socket.socketpair()  # unlike a pipe, it cannot be opened through the machine's /proc
     with ours, theirs:
         ours.setblocking(False)  # noqa: FBT003 (socket's own signature)

@@ -298,7 +298,8 @@ class ProcessDriver:
         If the state of a machine cannot be settled, it may still have processes, so it is listed as running.
         """
         running = self._exits.running()
-        folders, unsettled = [], dict[str, EngineFolder]()
+        folders = []
+        unsettled = dict[str, EngineFolder]()
         for folder in await self._read_others(running):
             if folder.running or folder.finished:
                 folders.append(folder)

@@ -35,7 +35,8 @@ main()
 
 def small_python(module: str, *words: str) -> tuple[list[str], dict[str, str]]:
     """Return the command and variables that run `main` of a module in an interpreter that loads little."""
-    flags, root = ("-I", "-S", "-B", "-X", "no_debug_ranges"), str(Path(vacnet.__file__).parent.parent)
+    flags = ("-I", "-S", "-B", "-X", "no_debug_ranges")
+    root = str(Path(vacnet.__file__).parent.parent)
     variables = {name: os.environ[name] for name in _ENVIRONMENT if name in os.environ}
     return [sys.executable, *flags, "-c", _PROGRAM.format(module=module), *words, root], variables
 

@@ -63,7 +63,8 @@ class Candidate:
         lines = processes.text(f"/proc/{process.pid}/status").splitlines()
         status = {name: value for name, _, value in (line.partition(":") for line in lines)}
         caught, ignored, blocked = (int(status.get(f"Sig{of}", "0"), 16) << 1 for of in ("Cgt", "Ign", "Blk"))
-        self.catches, self.ignores = bool(caught >> number & 1), bool(ignored >> number & 1)
+        self.catches = bool(caught >> number & 1)
+        self.ignores = bool(ignored >> number & 1)
         self.blocks = bool(blocked >> number & 1)
         self.inner_pid = int(status.get("NSpid", "0").split()[-1])
         """Its PID in its own name space."""

@@ -245,7 +245,8 @@ def may_have_filled_disk(folder: EngineFolder) -> bool:
     size of a file (RLIMIT_FSIZE), without being killed by SIGXFSZ, which Python ignores. So the disk usage of
     a machine that failed by itself is measured once more at the end.
     """
-    code, limit = (folder.ended or {}).get("exit_code"), folder.plan["disk_bytes"]
+    code = (folder.ended or {}).get("exit_code")
+    limit = folder.plan["disk_bytes"]
     return not folder.over and limit > 0 and isinstance(code, int) and 0 < code < SIGNAL_BASE
 
 

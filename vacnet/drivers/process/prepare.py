@@ -327,10 +327,12 @@ def build_command(
     """
     # The sandbox has the machine's folders at their real paths, and may hide a symbolic link to them.
     spec = replace(spec, directory=spec.directory.resolve())
-    target, bwrap = spec.target, capabilities.bwrap
+    target = spec.target
+    bwrap = capabilities.bwrap
     check_mounts(target, capabilities.no_sandbox_reason)
     check_own_token(spec, capabilities.no_sandbox_reason)
-    view, state = capabilities.view_of(target), capabilities.state_directory
+    view = capabilities.view_of(target)
+    state = capabilities.state_directory
     program = view.find_command(launch) or [
         str(find_program(target.container_command, spec.directory / USER_DATA))
     ]
@@ -341,7 +343,8 @@ def build_command(
     gpu_variables = own_gpus or (NONE_VISIBLE if offers_gpus and not bwrap else {})
     used = program[0], launch.directory, kept.settings_directory
     layer = devices + ordinary_layer(spec, view, account, used) + kept.layer if bwrap else Layer()
-    layer, inside = services_layer(spec) + layer, with_copies(spec, kept.copies)
+    layer = services_layer(spec) + layer
+    inside = with_copies(spec, kept.copies)
 
     def in_sandbox(directory: str, *more: str) -> list[str]:
         return sandbox_arguments(bwrap, inside, state, directory, [*more, *layer.arguments]) if bwrap else []

@@ -388,7 +388,8 @@ def end_all(
 
     Returns the PIDs that are still there after `seconds`. Such processes hang in the kernel.
     """
-    pause, ends = PAUSE_SECONDS, time.monotonic() + seconds
+    pause = PAUSE_SECONDS
+    ends = time.monotonic() + seconds
     while True:
         _kill_members(cgroups)
         alive = _stop_all(find)

@@ -29,9 +29,11 @@ def find_program(container_command: str, user_data: Path) -> Path:
     Raises:
         StartFailedError: the program is missing or cannot be executed. The message says why.
     """
-    option, path = "user_data", user_data
+    option = "user_data"
+    path = user_data
     if container_command != USER_DATA_COMMAND:
-        option, path = "container_command", Path(container_command)
+        option = "container_command"
+        path = Path(container_command)
         if not path.is_absolute():
             text = f"container_command is {container_command!r}"
             raise StartFailedError(
@@ -87,7 +89,8 @@ class MachineView(msgspec.Struct, frozen=True, dict=True):
             self._check_directory(launch.directory)
         if not launch.command:
             return []
-        name, written = launch.command[0], self.target.command_line[0]
+        name = launch.command[0]
+        written = self.target.command_line[0]
         what = f"the program {written}"
         folders = [""] if "/" in name else launch.variables.get("PATH", SYSTEM_PATH).split(":")
         paths = [one for folder in folders if (one := Path(launch.directory, folder, name)).is_absolute()]

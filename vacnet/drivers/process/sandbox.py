@@ -94,7 +94,8 @@ def check_mounts(target: Target, no_sandbox_reason: str) -> None:
                 f"sandbox, but {no_sandbox_reason}",
                 f"fix this, or change mounts so that {mount.source} keeps its path and is read-write",
             )
-        point, is_directory = Path(mount.inside), is_dir(mount.source)
+        point = Path(mount.inside)
+        is_directory = is_dir(mount.source)
         if not exists(point) or is_dir(point) != is_directory:
             kind, create = (
                 ("directory", "mkdir -p") if is_directory else ("file", "install -D -m 644 /dev/null")

@@ -113,7 +113,8 @@ def describe(folder: EngineFolder) -> MachineStatus:
 
 def usage_with_kills(cpu_seconds: float, memory_bytes: int, counters: Values) -> Usage:
     """Return a machine's usage with the OOM kills in its `processes.counters`. Old kernels keep no peak."""
-    kills, peak = _int_value(counters, "oom_kills"), _int_value(counters, "memory_peak_bytes")
+    kills = _int_value(counters, "oom_kills")
+    peak = _int_value(counters, "memory_peak_bytes")
     is_below = kills > 0 and peak > 0 and is_far_below(peak, _int_value(counters, "memory_limit_bytes"))
     return Usage(cpu_seconds, memory_bytes, kills, is_below)
 
@@ -124,7 +125,8 @@ def _memory_at_oom(folder: EngineFolder) -> tuple[int, int]:
     If the kernel killed one of a payload's processes but the payload continued and then succeeded, this does
     not count as running out of memory.
     """
-    ended, over = folder.ended or {}, folder.over
+    ended = folder.ended or {}
+    over = folder.over
     if "memory_used_bytes" in over:
         return _int_value(over, "memory_used_bytes"), _int_value(over, "memory_limit_bytes")
     if ended.get("oom_kills") and ended.get("exit_code") != 0:
@@ -152,7 +154,8 @@ def usage_in(directory: Path) -> Usage:
     cpu = next((value for path in paths if (value := processes.cpu_seconds(path)) is not None), None)
     memory = next((value for path in paths if (value := processes.memory_bytes(path)) is not None), None)
     if cpu is None or memory is None:
-        table, pid = processes.table(), folder.number("pid")
+        table = processes.table()
+        pid = folder.number("pid")
         below = processes.descendants(pid, table)
         ticks = sum(child.own_ticks + child.children_ticks for child in below)
         ticks += table[pid].children_ticks if pid in table else 0

@@ -40,14 +40,16 @@ class GracefulStop:
         self._poll = poll
         self._number = number
         self._whole_groups = not is_apptainer
-        self._root, self._payload = os.getpid(), started
+        self._root = os.getpid()
+        self._payload = started
         self._paused: Process | None = None
         if sandboxed and not is_apptainer:
             _await_payload(started)
         below = processes.descendants(started.pid, processes.table()) if sandboxed or is_apptainer else []
         init = next(filter(is_init, below), None)
         if inside := [one for one in below if init and one.parent == init.pid and one.alive]:
-            self._root, self._payload = inside[0].parent, min(inside, key=lambda one: (one.start, one.pid))
+            self._root = inside[0].parent
+            self._payload = min(inside, key=lambda one: (one.start, one.pid))
             self._paused = init if is_apptainer else started
         self._signalled = [self._payload]
         self._awaited: list[Process] = []
@@ -110,7 +112,8 @@ class GracefulStop:
         return [one for one in processes.descendants(self._root, processes.table()) if one.alive]
 
     def _signal(self, chosen: list[Process], living: list[Process]) -> None:
-        self._signalled, self._awaited = chosen, list(chosen)
+        self._signalled = chosen
+        self._awaited = list(chosen)
         if self._whole_groups:
             groups = {one.group for one in chosen}
             self._awaited = [one for one in living if one.group in groups]
@@ -131,7 +134,8 @@ def is_init(process: Process) -> bool:
 def _await_payload(bwrap: Process) -> None:
     """Wait until a sandbox that is still being set up has its payload, which would miss the signal."""
     for _ in range(PAUSE_POLLS):
-        inits, found = leaving.children(bwrap), processes.find_process(bwrap.pid)
+        inits = leaving.children(bwrap)
+        found = processes.find_process(bwrap.pid)
         if found is None or not found.alive or any(map(leaving.children, inits)):
             return
         time.sleep(PAUSE_POLL_SECONDS)

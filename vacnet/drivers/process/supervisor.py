@@ -142,7 +142,8 @@ class Supervisor:
                 os.fchown(self.payload_output, user["uid"], user["gid"])
             go_read, go_write = os.pipe2(os.O_CLOEXEC)
             error_read, error_write = os.pipe2(os.O_CLOEXEC)
-            own, private = os.getpid(), self._take_private()
+            own = os.getpid()
+            private = self._take_private()
             if failure := self._prepare_services():
                 return failure
             join = self.services.join if self.services else None
@@ -186,7 +187,8 @@ class Supervisor:
         return private  # type: ignore[return-value]  # our own file
 
     def _identify(self) -> processes.Values:
-        own, payload = processes.find_process(os.getpid()), processes.find_process(self.payload_pid)
+        own = processes.find_process(os.getpid())
+        payload = processes.find_process(self.payload_pid)
         return {
             "pid": os.getpid(),
             "start": own.start if own else 0,
@@ -254,7 +256,8 @@ class Supervisor:
             )
             return
         if not self.stop and self.status is None and (started := processes.find_process(self.payload_pid)):
-            sandboxed, forwards = self.plan["sandboxed"], self.plan.get("forwards", False)
+            sandboxed = self.plan["sandboxed"]
+            forwards = self.plan.get("forwards", False)
             self.stop = GracefulStop(started, self.poll, number, sandboxed=sandboxed, is_apptainer=forwards)
         if self.stop:
             self.stop.ask()

@@ -28,9 +28,11 @@ _PIDFD_GETFD = 438
 
 # The fork server looks them up once, for all supervisors.
 _libc = ctypes.CDLL(None, use_errno=True)
-_prctl, _syscall = _libc.prctl, _libc.syscall
+_prctl = _libc.prctl
+_syscall = _libc.syscall
 _prctl.argtypes = (ctypes.c_int, ctypes.c_ulong, ctypes.c_ulong, ctypes.c_ulong, ctypes.c_ulong)
-_syscall.argtypes, _syscall.restype = (ctypes.c_long,) * 5, ctypes.c_long
+_syscall.argtypes = (ctypes.c_long,) * 5
+_syscall.restype = ctypes.c_long
 
 
 def _checked(result: int, name: str) -> int:
@@ -91,7 +93,8 @@ def keep_capabilities() -> None:
 
 
 def drop_capabilities() -> None:
-    header, none = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0), (ctypes.c_uint32 * 6)()
+    header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0)
+    none = (ctypes.c_uint32 * 6)()
     _checked(_libc.capset(header, none), "capset")
 
 

@@ -94,7 +94,8 @@ def numbers(
     factories: Iterable[FactoryState], unheard: Iterable[str], state: Path, dropped: int
 ) -> HealthNumbers:
     """Return the figures for monitoring; `unheard` are configured peers that were never heard from."""
-    disk, known = os.statvfs(state), tuple(factories)
+    disk = os.statvfs(state)
+    known = tuple(factories)
     others = tuple(factory for factory in known if not factory.itself)
     itself = next((factory for factory in known if factory.itself), None)
     return HealthNumbers(
@@ -148,7 +149,9 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         """Return the space; `in_words` is for somebody who looks, and asks others about their troubles."""
         if in_words:
             await self.troubles.look()
-        now, settings, gossip = boot_seconds(), self.settings(), self.agent.gossip
+        now = boot_seconds()
+        settings = self.settings()
+        gossip = self.agent.gossip
         view = view_of(self.agent, now)
         notes = why_unheard(gossip, now, brief=True)
         unheard = factory_peers.unheard(
@@ -185,7 +188,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
 
     async def machines(self, ended: int) -> Machines:
         settings = self.settings()
-        name, home = settings.factory.name, Path(settings.state_directory, "machines")
+        name = settings.factory.name
+        home = Path(settings.state_directory, "machines")
         rows = await self.record.recent(ended) if ended else []
         # There may be thousands: use a thread, to keep the loop free, and pop rows, to save memory.
         last = await asyncio.to_thread(
@@ -224,7 +228,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         return FactoriesWith(factory=own.factory, time=found.time, factories=tuple(names))
 
     async def peers(self) -> Peers:
-        now, gossip = boot_seconds(), self.agent.gossip
+        now = boot_seconds()
+        gossip = self.agent.gossip
         factories = view_of(self.agent, now).factories
         notes = why_unheard(gossip, now)
         peers = factory_peers.peer_states(
@@ -258,7 +263,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
 
     async def history(self, since: int) -> History:
         begin = max(float(since), time.time() - HISTORY_SECONDS_MAX)
-        tallies, begins = await self.record.tallies(begin), await self.record.oldest_time()
+        tallies = await self.record.tallies(begin)
+        begins = await self.record.oldest_time()
         now = time.time()  # take the time after counting, which can take seconds
         return History(
             factory=self.settings().factory.name,
@@ -288,7 +294,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         return OwnAccounting(self.record, self.settings, self.targets.all)
 
     async def health(self) -> Health:
-        settings, now = self.settings(), boot_seconds()
+        settings = self.settings()
+        now = boot_seconds()
         restricted = self.restricted()
         why = "; ".join(filter(None, (restricted, self.record.trouble)))
         factories = view_of(self.agent, now).factories

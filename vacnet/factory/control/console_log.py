@@ -128,12 +128,14 @@ class LogReader:
             elif self.place.number == last:
                 break
             else:
-                self.place, self._overlap = Place(self.place.number + 1), b""
+                self.place = Place(self.place.number + 1)
+                self._overlap = b""
         self._read_state = state
 
     def _peek(self) -> bytes:
         with _opened(self._log, self.place.number) as file:
-            at, overlap = self.place.offset, self._overlap
+            at = self.place.offset
+            overlap = self._overlap
             if file.exists and file.read(at - len(overlap), len(overlap)) != overlap:
                 self._find_place(file)
             return file.read(self.place.offset, PIECE_BYTES)
@@ -142,7 +144,8 @@ class LogReader:
         """Go on after the last bytes that were read, or else at the line that replaces a removed part."""
         at = file.find_last(self._overlap, file.size)
         if at is None:
-            at, self._overlap = file.find_last(LEFT_OUT, file.size) or 0, b""
+            at = file.find_last(LEFT_OUT, file.size) or 0
+            self._overlap = b""
         self.place = Place(self.place.number, at + len(self._overlap))
 
     def _leave_deleted_file(self) -> bytes:
@@ -151,7 +154,8 @@ class LogReader:
         if kept is None or kept == self.place.number:
             return b""
         line_end = b"" if self._overlap[-1:] in b"\n" else b"\n"
-        self.place, self._overlap = Place(kept), b""
+        self.place = Place(kept)
+        self._overlap = b""
         return line_end + MISSING
 
 
@@ -163,7 +167,9 @@ class _File:
 
     def __init__(self, path: str) -> None:
         """Symbolic links are not followed, because a machine could use one to read a file of the host."""
-        self.exists, self.size, self.changed = False, 0, 0.0
+        self.exists = False
+        self.size = 0
+        self.changed = 0.0
         try:
             self._handle = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
         except OSError as error:
@@ -171,7 +177,9 @@ class _File:
                 raise
         else:
             found = os.fstat(self._handle)
-            self.exists, self.size, self.changed = True, found.st_size, found.st_mtime
+            self.exists = True
+            self.size = found.st_size
+            self.changed = found.st_mtime
 
     def close(self) -> None:
         if self.exists:
@@ -224,14 +232,16 @@ def _start_of_tail(log: Path, lines: int) -> Place:
             if not lines:
                 return Place(number, at)
             if is_at_end and at:
-                is_at_end, lines = False, lines + (file.read(at - 1, 1) == b"\n")
+                is_at_end = False
+                lines = lines + (file.read(at - 1, 1) == b"\n")
             while at > 0:
                 start = max(0, at - PIECE_BYTES)
                 piece = file.read(start, at - start)
                 line_ends = piece.count(b"\n")
                 if line_ends >= lines:
                     return Place(number, start + len(piece.rsplit(b"\n", lines)[0]) + 1)
-                lines, at = lines - line_ends, start
+                lines = lines - line_ends
+                at = start
     return Place()
 
 

@@ -34,7 +34,10 @@ class MachineLogs:
         self, record: Record, machines: Path, is_finished: Callable[[str], bool], target: str = ""
     ) -> None:
         """`machines` has their directories; `is_finished` says whether a machine's log is complete."""
-        self._record, self._machines, self._is_finished, self._target = record, machines, is_finished, target
+        self._record = record
+        self._machines = machines
+        self._is_finished = is_finished
+        self._target = target
         self._starts: dict[NamedMachine, Selection | Place] = {}
         """The machines whose logs have not been read to their end, oldest first."""
         self._readers: dict[NamedMachine, LogReader] = {}
@@ -47,12 +50,14 @@ class MachineLogs:
         """Take the machines that may have output in this selection. Return False if there are none."""
         ended_since = wanted.since - END_MARGIN_SECONDS
         self.serial, found = await self._record.machines_since(self._target, ended_since)
-        self._starts, self._known = dict.fromkeys(found, wanted), {one.id for one in found}
+        self._starts = dict.fromkeys(found, wanted)
+        self._known = {one.id for one in found}
         return bool(found)
 
     async def resume(self, serial: int, places: Mapping[str, Place]) -> None:
         """Go on where an earlier reader had this `serial` and these `places`."""
-        self.serial, self._known = serial, set(places)
+        self.serial = serial
+        self._known = set(places)
         self._starts = {one: places[one.id] for one in await self._record.named_machines(list(places))}
 
     def places(self) -> dict[str, Place]:
@@ -77,10 +82,8 @@ class MachineLogs:
                     yield machine, lines
                 note = b""
             except OSError as error:
-                is_over, note = (
-                    True,
-                    f"[vacnet: this machine's log cannot be read: {error.strerror}]\n".encode(),
-                )
+                is_over = True
+                note = f"[vacnet: this machine's log cannot be read: {error.strerror}]\n".encode()
             if is_over:
                 del self._starts[machine]
                 self._readers.pop(machine, None)
@@ -116,7 +119,8 @@ def _was_moved_within(log: Path, start: Selection | Place) -> bool:
 
 
 def _take_batch(pieces: Iterator[tuple[NamedMachine, bytes]]) -> Batch:
-    batch, size = [], 0
+    batch = []
+    size = 0
     for machine, lines in pieces:
         batch.append((machine, lines))
         size += len(lines)

@@ -119,7 +119,8 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
     async def drain(self, order: DrainOrder, who: str) -> DrainState:
         """Drain this host: start no new machines."""
-        reason, now = _checked_reason(order.reason), time.time()
+        reason = _checked_reason(order.reason)
+        now = time.time()
         _check_by(order, now)
         drain = Drain(
             reason=reason,
@@ -179,13 +180,15 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
     async def drain_state(self, replaced: Sequence[Drain] = ()) -> DrainState:
         """Return why the host is drained, which machines are left, and which drains an order has replaced."""
-        drains, settings = self.drains, self.settings().factory
+        drains = self.drains
+        settings = self.settings().factory
         drain = drains[-1] if drains else None
         remaining = await self.manager.find_remaining()
         running, failed = self.manager.epilogs_left()
         outage = self.downtimes.draining()
         wanted = {target.machine_model for target in self.targets()}
-        live, unlimited = self.manager.live(), {one.name for one in self.targets() if one.outlives_deadline}
+        live = self.manager.live()
+        unlimited = {one.name for one in self.targets() if one.outlives_deadline}
         has_end = bool(drain and (drain.by or drain.now)) or all(one.target not in unlimited for one in live)
         return DrainState(
             factory=settings.name,
@@ -216,7 +219,8 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     async def remove_factory(self, member: Member, who: str) -> Response:
         """Remove a stopped or silent factory from the whole space."""
         if member.liveness(boot_seconds()) is Liveness.LIVE:
-            text, remedy = f"{member.name} is running", "stop its factory first"
+            text = f"{member.name} is running"
+            remedy = "stop its factory first"
             raise RefusedError(HTTPStatus.CONFLICT, "factory.is-live", text, remedy)
         if not member.is_removed:
             await self.tell_agent(RemovalOrdered(member.name))
@@ -252,7 +256,8 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         await self.tell_agent(WakeOrdered(target))
         if result is WakeResult.BACK_OFF_ENDED and self._woken.is_due(target, who, boot_seconds()):
             self.notify(Notify("target.woken", {"target": target, "who": who}))
-        factory, (here, space) = self.settings().factory.name, self._describe_holds(target)
+        factory = self.settings().factory.name
+        here, space = self._describe_holds(target)
         return WakeState(
             factory=factory, time=time.time(), target=target, result=result, here=here, space=space
         )
@@ -281,7 +286,8 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
     def _refuse_if_unknown(self, target: str) -> None:
         if target not in {offered.name for offered in self.targets()}:
-            text, remedy = f"this factory has no target {target!r}", "`vacnet targets` lists all targets"
+            text = f"this factory has no target {target!r}"
+            remedy = "`vacnet targets` lists all targets"
             raise RefusedError(HTTPStatus.NOT_FOUND, "target.unknown", text, remedy)
 
     async def _change_hold(self, target: str, order: HoldOrder, reason: str, who: str) -> None:
@@ -296,14 +302,16 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
     def save_space_hold(self, effect: PersistHold) -> None:
         """Store a hold or release for the whole space, on whichever host it was ordered."""
-        target, hold = effect.target, effect.hold
+        target = effect.target
+        hold = effect.hold
         self._store_holds(self.holds.with_space(target, hold, time.time(), boot_seconds()))
         fields = {"target": target, "factory": hold.author, "space": True, "reason": hold.reason}
         self.notify(Notify("target.held" if hold.held else "target.released", fields))
 
     def _describe_holds(self, target: str) -> tuple[str, str]:
         """Return descriptions of a target's holds on this host and in the space; empty if there is none."""
-        here, space = self.holds.here.get(target), self.holds.space.get(target)
+        here = self.holds.here.get(target)
+        space = self.holds.space.get(target)
         return here.summary() if here else "", space.summary() if space else ""
 
     def _store_holds(self, holds: Holds) -> None:

@@ -32,7 +32,8 @@ class MachineScreens(msgspec.Struct, frozen=True, kw_only=True):
     settings: Callable[[], Settings]
 
     async def describe(self, machine: str) -> Screen:
-        settings, row = self.settings(), await self.record.machine(machine)
+        settings = self.settings()
+        row = await self.record.machine(machine)
         if row is None:
             raise unknown_machine(machine, self.agent, settings, f"logs {machine}")
         picture = Path(settings.state_directory, "machines", row.id, SCREEN)

@@ -208,7 +208,8 @@ class ControlServer:
         }
 
     async def _rollout(self, request: web.Request) -> msgspec.Struct:
-        waited, tries = _number(request, "waited", 0, 1 << 40), bool(_number(request, "try", 0, 1))
+        waited = _number(request, "waited", 0, 1 << 40)
+        tries = bool(_number(request, "try", 0, 1))
         return await self._answers.rollout(request.match_info.get("target", ""), waited, tries=tries)
 
     def _posts(self) -> dict[str, JsonHandler]:
@@ -294,7 +295,8 @@ class ControlServer:
     @web.middleware
     async def _admit(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         if not self.port.admit(request):
-            text, remedy = "this factory is already handling too many requests", "try again in a minute"
+            text = "this factory is already handling too many requests"
+            remedy = "try again in a minute"
             raise RefusedError(HTTPStatus.SERVICE_UNAVAILABLE, "control.too-many", text, remedy)
         return await handler(request)
 
@@ -315,9 +317,11 @@ async def _errors_as_json(request: web.Request, handler: Handler) -> web.StreamR
     try:
         return await handler(request)
     except RefusedError as refused:
-        problem, status = refused.problem, refused.status
+        problem = refused.problem
+        status = refused.status
     except web.HTTPNotFound as refused:
-        text, status = f"this factory does not support {request.path}", refused.status
+        text = f"this factory does not support {request.path}"
+        status = refused.status
         problem = Problem("request.unknown-path", text, "if vacnet was upgraded, restart the factory")
     except web.HTTPException as refused:
         problem = Problem("request.refused", f"{request.method} {request.path}: {refused.reason}")
@@ -326,7 +330,8 @@ async def _errors_as_json(request: web.Request, handler: Handler) -> web.StreamR
         raise
     except Exception as error:  # noqa: BLE001 (no request may end the daemon)
         log_failure("control.failed", error)
-        problem, status = _explain_failure(error), HTTPStatus.INTERNAL_SERVER_ERROR
+        problem = _explain_failure(error)
+        status = HTTPStatus.INTERNAL_SERVER_ERROR
     return _response(ErrorAnswer(error=str(problem), problem=problem), status)
 
 
@@ -342,7 +347,8 @@ async def _order(request: web.Request, kind: type[_Order]) -> _Order:
         return msgspec.json.decode(await request.read(), type=kind)
     except msgspec.MsgspecError as error:
         fields = ", ".join(kind.__struct_fields__)
-        text, remedy = f"POST {request.path}: {error}", f"expected a JSON object with the fields {fields}"
+        text = f"POST {request.path}: {error}"
+        remedy = f"expected a JSON object with the fields {fields}"
         raise RefusedError(HTTPStatus.BAD_REQUEST, "request.bad-json", text, remedy) from error
 
 

@@ -16,7 +16,8 @@ class BugLog:
         self._logged_at: dict[tuple[str, str, type], float] = {}
 
     def report(self, effect: ReportBug) -> None:
-        now, bug = boot_seconds(), (effect.name, effect.target, type(effect.error))
+        now = boot_seconds()
+        bug = (effect.name, effect.target, type(effect.error))
         self._logged_at = {one: at for one, at in self._logged_at.items() if now < at + REPEAT_SECONDS}
         if bug not in self._logged_at:
             self._logged_at[bug] = now

@@ -115,7 +115,9 @@ class ConditionWatch(msgspec.Struct):
 
     def check(self, now: float) -> list[ReportedCondition]:
         """Return the conditions that are not OK by default, and put them into the row."""
-        before, self._since, found = self._since, {}, []
+        before = self._since
+        self._since = {}
+        found = []
         for name, status, problem in self._all(now):
             target = _target_of(problem)
             since = self._since[name, target] = before.get((name, target), now)
@@ -142,7 +144,8 @@ class ConditionWatch(msgspec.Struct):
             yield Measure.DROPPED.value, Status.WARNING, datagrams_dropped(self._dropped)
         with suppress(OSError):  # the condition `disk` says so
             disk = os.statvfs(self.state_directory)
-            free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+            free = disk.f_bavail * disk.f_frsize
+            total = disk.f_blocks * disk.f_frsize
             if (percent := percent_free(free, total)) < DISK_FREE_PERCENT_WARNING:
                 status = Status.CRITICAL if percent < DISK_FREE_PERCENT_CRITICAL else Status.WARNING
                 yield Measure.DISK_FREE.value, status, disk_low(free, total)

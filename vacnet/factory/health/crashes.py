@@ -62,7 +62,8 @@ class CrashWatch:
 
     async def begin(self, boot: str, now: float) -> None:
         """Check the note of the previous run; `now` is in seconds of CLOCK_BOOTTIME."""
-        self._run, self._started_at = Run(boot, now), now
+        self._run = Run(boot, now)
+        self._started_at = now
         with suppress(msgspec.DecodeError):  # there is none, or another version of vacnet wrote it
             before = msgspec.json.decode(await self._record.text(NOTE), type=Run)
             if before.boot_id == boot:

@@ -70,7 +70,8 @@ class DriftWatch(msgspec.Struct):
         return self._digests
 
     def _describe(self, *, has_read_files: bool) -> SharedSettings:
-        push, key = read_push(self.config), self.agent.gossip.keys.sealing
+        push = read_push(self.config)
+        key = self.agent.gossip.keys.sealing
         shared = self._of_push(push) if push else SharedSettings(0, b"")
         if key is not None and has_read_files:
             self._update_items(key)
@@ -95,8 +96,10 @@ class DriftWatch(msgspec.Struct):
         return msgspec.structs.replace(missed, problem=problem)
 
     def _update_items(self, key: Key) -> None:
-        revisions, settings = self.images.revisions, self.images.revisions.settings()
-        files, images = revisions.shared_files(), dict(self.images.digests)
+        revisions = self.images.revisions
+        settings = self.images.revisions.settings()
+        files = revisions.shared_files()
+        images = dict(self.images.digests)
         targets = [revisions.definition(name) for name in revisions.targets]
         if (made_from := (key, settings, targets, files, images)) == self._made_from:
             return
@@ -117,7 +120,8 @@ class DriftWatch(msgspec.Struct):
         alike = 1 + len(groups.get(mine.contents, ()))
         missed = [self._with_consequence(one) for one in (drift.missed_push(mine, others),) if one]
         differing = list(drift.other_contents(self._items, alike, groups, self._answers))
-        now, is_compared = boot_seconds(), bool(groups) and len(self._answers) == len(wanted)
+        now = boot_seconds()
+        is_compared = bool(groups) and len(self._answers) == len(wanted)
         problems = (
             *self._for_pushes.due(missed, now, is_compared=any(one.row.shared for one in others)),
             *self._for_contents.due(differing, now, is_compared=is_compared),

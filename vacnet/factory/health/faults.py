@@ -64,7 +64,8 @@ def note_fault(
     """Remember a log line if it reports a fault."""
     name = str(line.get("event"))
     if kind := FAULTS.get(name):
-        problem, now = Problem(name, kind.template.format_map(line), FAULT_REMEDY), boot_seconds()
+        problem = Problem(name, kind.template.format_map(line), FAULT_REMEDY)
+        now = boot_seconds()
         before = _faults.pop(problem, None)
         first = before.first if before and now < before.last + FAULT_SHOWN_SECONDS else now
         _faults[problem] = _Fault(first, now, kind.delay_seconds)

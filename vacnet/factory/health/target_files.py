@@ -85,7 +85,8 @@ async def _wake_after_repair(
     """
     missing: set[str] = set()
     while True:
-        before, missing = missing, set()
+        before = missing
+        missing = set()
         failing = (one.definition for one in agent.scheduler.targets.values() if one.local.not_made_seconds)
         for target in [one for one in failing if one.user_data and is_local(one.user_data)]:
             try:

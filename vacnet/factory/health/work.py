@@ -152,7 +152,8 @@ class WorkWatch:
 
     async def _describe(self, target: str, cause: Problem) -> Problem:
         """Return a warning for a target, with the message of its last machine here, and what to do."""
-        text, agent = f"{target} {cause.text}", self._agent()
+        text = f"{target} {cause.text}"
+        agent = self._agent()
         stays = (
             target in agent.scheduler.targets and agent.scheduler.targets[target].definition.is_long_running
         )

@@ -40,7 +40,9 @@ class Recorder:
 
     async def pieces(self, seconds: float) -> AsyncGenerator[bytes]:
         """Yield a recording for a number of seconds, or until the listener disconnects if it is 0."""
-        listener, now, settings = _Listener(), self._clock(), self._agent.settings
+        listener = _Listener()
+        now = self._clock()
+        settings = self._agent.settings
         header = recording.RecordingHeader(
             version=__version__, factory=settings.factory, space=settings.space, wall=time.time()
         )
@@ -98,6 +100,8 @@ class _Listener:
         while self.complete or self._pieces:
             await self._ready.wait()
             self._ready.clear()
-            taken, self._pieces, self._bytes = b"".join(self._pieces), [], 0
+            taken = b"".join(self._pieces)
+            self._pieces = []
+            self._bytes = 0
             if taken:
                 yield taken

@@ -153,12 +153,14 @@ class _Pickler(pickle.Pickler):
             return "again", self._written[id(value)][0]
         number = len(self._written)
         self._written[id(value)] = number, value
-        kind, fields = type(value), msgspec.structs.asdict(value)
+        kind = type(value)
+        fields = msgspec.structs.asdict(value)
         if isinstance(value, Target):
             hidden = {"work_command": "..." if value.work_command else "", "known_digest": value.digest()}
             fields |= {option: fields[option] and fields[option][:1] for option in COMMAND_OPTIONS}
             fields |= {"user_data": "..." if value.user_data else ""}
-            kind, fields = RecordedTarget, {**fields, **_LEFT_OUT, **hidden}
+            kind = RecordedTarget
+            fields = {**fields, **_LEFT_OUT, **hidden}
         elif isinstance(value, Queue):
             fields = msgspec.structs.asdict(value.without_secrets())
         return "struct", number, kind, fields

@@ -137,10 +137,12 @@ class Snapshots:
 
     async def _run(self, source: SnapshotSource) -> None:
         await asyncio.sleep(FIRST_SECONDS)
-        size_bytes, condense_in = 0, 0.0
+        size_bytes = 0
+        condense_in = 0.0
         while self._log is not None:
             try:
-                space, machines = await source.space(), await source.machines(0)
+                space = await source.space()
+                machines = await source.machines(0)
                 body = packed(SnapshotContent(space, machines.machines))
                 await asyncio.to_thread(self._log.add, space.time, body)
                 size_bytes = len(body)

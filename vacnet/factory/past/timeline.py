@@ -55,7 +55,8 @@ def condense(log: SnapshotLog, space_of: Callable[[Snapshot], SpaceState | None]
         sqlite3.Error, OSError: the disk is at fault.
     """
     with log.timeline() as tables:
-        progress, last = next(_decoded(tables.progress(), _Progress), _Progress()), tables.last_serial()
+        progress = next(_decoded(tables.progress(), _Progress), _Progress())
+        last = tables.last_serial()
         if progress.serial >= last:
             return False
         stride = STRIDE if last - progress.serial > BEHIND_MAX else 1
@@ -86,14 +87,17 @@ def _means(tables: TimelineTables, step: int, samples: list[Sample]) -> list[tup
     for sample in samples:
         until = sample.time + sample.seconds
         for time in range(int(sample.time // step) * step, math.ceil(until), step):
-            begin, end = max(sample.time, time), min(until, time + step)
+            begin = max(sample.time, time)
+            end = min(until, time + step)
             parts[time].append(_StoredMean(begin, end, end - begin, sample.point))
     rows = []
     for time, new in parts.items():
-        together, mean = [*_decoded(tables.means(step, time, time), _StoredMean), *new], Mean()
+        together = [*_decoded(tables.means(step, time, time), _StoredMean), *new]
+        mean = Mean()
         for part in together:
             mean.add(part.point, part.weight)
-        begin, end = min(part.begin for part in together), max(part.end for part in together)
+        begin = min(part.begin for part in together)
+        end = max(part.end for part in together)
         stored = _StoredMean(begin, end, mean.seconds, mean.point() or Point())
         rows.append((time, msgspec.msgpack.encode(stored)))
     return rows

@@ -66,7 +66,8 @@ class Documents:
     async def page(self, after: str) -> QueryResult:
         """Return the pieces that follow the one named `after`, or the first ones for a subject."""
         if after.startswith(SUBJECT):
-            name, first = await self._name_of(after.removeprefix(SUBJECT)), 0
+            name = await self._name_of(after.removeprefix(SUBJECT))
+            first = 0
         else:
             name, _, last = after.partition(".")
             if name not in self._kept or not last.isdecimal():

@@ -19,7 +19,8 @@ from vacnet.record.accounting import batches, serials_between
 from vacnet.record.store import Record
 from vacnet.record.writer import WritePriority
 
-SUMS, MACHINES = "sums", "machines"
+SUMS = "sums"
+MACHINES = "machines"
 _SUBJECT = re.compile(f"({SUMS}|{MACHINES})" + 3 * " ([0-9]{1,18})")
 
 PAGE_MACHINES_MAX = 2000
@@ -62,8 +63,10 @@ class OwnAccounting(msgspec.Struct, frozen=True):
         return Accounting(factory=owner.factory, time=time.time(), owner=owner, machines=tuple(machines))
 
     async def sums(self, since: int, until: int, *, months: bool) -> Sums:
-        table, owner = UsageTable(), accounting_owner(self.settings())
-        begin, end = since - ROUNDING_SECONDS, until - ROUNDING_SECONDS
+        table = UsageTable()
+        owner = accounting_owner(self.settings())
+        begin = since - ROUNDING_SECONDS
+        end = until - ROUNDING_SECONDS
         serials = await self.record.run(partial(serials_between, since=begin, until=end), WritePriority.READ)
         while serials and len(table.rows) <= OWN_ROWS_MAX:
             step = partial(

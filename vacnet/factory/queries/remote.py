@@ -123,7 +123,8 @@ def _machine_state(item: MachineItem, factory: str, ahead: float, now: float) ->
         ahead: Unix time minus that clock, in seconds.
         now: Unix seconds.
     """
-    started, ended = _shift_time(item.started_at, ahead), _shift_time(item.ended_at, ahead)
+    started = _shift_time(item.started_at, ahead)
+    ended = _shift_time(item.ended_at, ahead)
     return MachineState(
         **_same_fields(item),
         factory=factory,
@@ -187,7 +188,8 @@ class QuerySender:
         if not name:
             details = (await ask(Topic.DETAILS)).details
             name = next((detail.value for detail in details if detail.name == "factory"), "")
-        now, boot = time.time(), boot_seconds()
+        now = time.time()
+        boot = boot_seconds()
         machines = tuple(_machine_state(item, name, now - boot, now) for item in items)
         return Machines(factory=name, time=now, machines=machines, age_seconds=boot - began)
 
@@ -252,7 +254,8 @@ class RemoteFactories(QuerySender):
         found = [member for member in factories.values() if member.name.startswith(f"{name}.")]
         if len(found) == 1:
             return found[0]
-        code, why = "factory.unknown", "no known factory has this name"
+        code = "factory.unknown"
+        why = "no known factory has this name"
         if found:
             code = "factory.ambiguous"
             why = "factories in several domains have this name, so give the full name"
@@ -300,7 +303,9 @@ class RemoteFactories(QuerySender):
 
     async def space_machines(self, own: Machines, ended: int, named: str = "") -> SpaceMachines:
         """Return our machines and those of all other live factories; with `named`, only that name or id."""
-        (live, silent), machines, began = self.others(), list(own.machines), boot_seconds()
+        live, silent = self.others()
+        machines = list(own.machines)
+        began = boot_seconds()
 
         def take(_name: str, answer: Machines) -> bool:
             found = [one for one in answer.machines if not named or one.is_called(named)]
@@ -320,10 +325,12 @@ class RemoteFactories(QuerySender):
 
     async def route(self, name: str) -> Route:
         """Return how to reach a factory's control socket; raise RefusedError if the factory is not known."""
-        member, table = self.find(name), self._gossip().table
+        member = self.find(name)
+        table = self._gossip().table
         if member.itself or member.address is None:
             return Route(factory=member.name, itself=member.itself, hosts=(member.name,))
-        address, details = member.address[0], {}
+        address = member.address[0]
+        details = {}
         with suppress(RefusedError):  # its host may still be reached, and have it in a usual place
             if member.liveness(boot_seconds()) is Liveness.LIVE:
                 details = await self._ask(member, self.read_paths, PATIENCE_SECONDS)
@@ -338,7 +345,8 @@ class RemoteFactories(QuerySender):
 
     def others(self) -> tuple[dict[str, Member], dict[str, str]]:
         """Return the live factories, and the silent ones with the code that says why they are not asked."""
-        others, now = self._gossip().table.others(), boot_seconds()
+        others = self._gossip().table.others()
+        now = boot_seconds()
         live = {one.name: one for one in others if one.liveness(now) is Liveness.LIVE}
         return live, {one.name: "remote.silent" for one in others if one.liveness(now) is Liveness.SILENT}
 
@@ -470,7 +478,8 @@ class QueryResponder(msgspec.Struct, kw_only=True):
         return await own_history(self.record, self.agent().settings.factory, period, time.time())
 
     async def _details(self, after: str) -> QueryResult:
-        now, agent = boot_seconds(), self.agent()
+        now = boot_seconds()
+        agent = self.agent()
         details = {
             "factory": agent.settings.factory,
             "version": __version__,

@@ -52,7 +52,9 @@ async def space_accounting(
     months: bool,
 ) -> SpaceAccounting:
     """Ask the live factories, and name all other `factories`: one that is away now may have worked before."""
-    owner, (since, until), (live, silent) = accounting_owner(own.settings()), period, remote.others()
+    owner = accounting_owner(own.settings())
+    since, until = period
+    live, silent = remote.others()
     away = {one.name: NOT_ASKED[one.state] for one in factories if one.state in NOT_ASKED}
 
     async def ask(name: str) -> Sums:
@@ -122,7 +124,8 @@ async def accounting_of(
     own: OwnAccounting, remote: RemoteFactories, name: str, period: tuple[int, int], after: int
 ) -> Accounting:
     """Return a factory's first machines with a serial above `after`; raise RefusedError if it gives none."""
-    member, (since, until) = remote.find(name), period
+    member = remote.find(name)
+    since, until = period
     if member.itself:
         return await own.machines(since, until, after)
     subject = f"{MACHINES} {since} {until} {after}"
@@ -134,7 +137,8 @@ async def accounting_of(
 
 def is_valid_page(page: Accounting, name: str, period: tuple[int, int], after: int) -> bool:
     """Return whether a factory sent the machines that were asked for, and records can be made of them."""
-    machines, (since, until) = page.machines, period
+    machines = page.machines
+    since, until = period
     return (
         page.owner.factory == name
         and len(machines) <= PAGE_MACHINES_MAX
@@ -155,5 +159,6 @@ def _are_plain(rows: Iterable[tuple[str | float, ...]]) -> bool:
 
 
 def _invalid(name: str) -> RefusedError:
-    text, remedy = f"the accounting of {name} has impossible values", "run `vacnet accounting` on its host"
+    text = f"the accounting of {name} has impossible values"
+    remedy = "run `vacnet accounting` on its host"
     return RefusedError(HTTPStatus.CONFLICT, "remote.invalid", text, remedy)

@@ -66,7 +66,8 @@ def _sum(one: TallyState, other: TallyState) -> TallyState:
 async def own_history(record: Record, factory: str, period: Period, now: float) -> History:
     """Return one factory's part of the history of the space; `now` is in Unix seconds."""
     since = max(float(period.since), now - HISTORY_SECONDS_MAX)
-    tallies, begins = await record.tallies(since), await record.oldest_time()
+    tallies = await record.tallies(since)
+    begins = await record.oldest_time()
     totals = _Totals(hours=period.hours)
     await asyncio.to_thread(totals.add, (one for one in tallies if one.hour < period.until))
     since = max(since, now if begins is None else begins)
@@ -82,7 +83,8 @@ async def space_history(
     by_factory: bool,
 ) -> SpaceHistory:
     """Add the history of the `others` to our own. `ask` raises RefusedError if one does not give it."""
-    totals, begins = _Totals(hours=period.hours), [own.since]
+    totals = _Totals(hours=period.hours)
+    begins = [own.since]
     totals.add(own.tallies, own.factory if by_factory else "")
 
     def take(name: str, history: History) -> bool:

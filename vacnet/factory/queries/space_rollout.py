@@ -50,7 +50,8 @@ class RolloutQuery(msgspec.Struct):
     async def answer(self) -> SpaceRollout:
         is_busy = self._is_busy()
         await self._ask(is_busy=is_busy)
-        now, targets = boot_seconds(), self.agent.scheduler.targets
+        now = boot_seconds()
+        targets = self.agent.scheduler.targets
         too_old, absent = out_of_reach(self.agent.gossip.table, now)
         names = [self.target] if self.target else sorted({*targets, *self._answers})
         shown = [
@@ -75,7 +76,8 @@ class RolloutQuery(msgspec.Struct):
         )
 
     def _is_busy(self) -> bool:
-        now, targets = boot_seconds(), self.agent.scheduler.targets.values()
+        now = boot_seconds()
+        targets = self.agent.scheduler.targets.values()
         return any(_is_under_way(one, now) for one in targets if self.target in {"", one.name})
 
     async def _ask(self, *, is_busy: bool) -> None:
@@ -119,7 +121,9 @@ class RolloutQuery(msgspec.Struct):
         self, trials: TrialOrders, shown: Sequence[TargetRollout], now: float, *, has_asked_all: bool
     ) -> list[TargetRollout]:
         """Order trials of the targets whose new version would not run otherwise."""
-        targets, due, awaited = self.agent.scheduler.targets, [], set()
+        targets = self.agent.scheduler.targets
+        due = []
+        awaited = set()
         for one in (one for one in shown if one.name in targets and not one.has_run):
             is_ordered = one.name in trials.ordered and (not has_asked_all or bool(self._unconfirmed))
             if not (is_ordered or any(answer.may_try for answer in self._answers.get(one.name, {}).values())):

@@ -54,7 +54,8 @@ class SpaceTroubles(msgspec.Struct):
 
     async def look(self) -> None:
         """Ask for words that are missing or old, and for conditions that were dropped on their way."""
-        now, factories = boot_seconds(), self.table.factories
+        now = boot_seconds()
+        factories = self.table.factories
         troubles = self.known(now)[0]
         lacking = {self._witness(one) for one in troubles if not one.said_by}
         dropped = [
@@ -84,7 +85,8 @@ class SpaceTroubles(msgspec.Struct):
         return self._answers.get(factory, _NOT_ASKED)
 
     def _reported(self, now: float) -> Reported:
-        me, reported = self.table.me.name, reported_in_rows(self.table, now)
+        me = self.table.me.name
+        reported = reported_in_rows(self.table, now)
         oldest = now - 2 * FRESH_SECONDS
         self._answers = {
             name: one for name, one in self._answers.items() if name in reported and one.at > oldest
@@ -103,7 +105,8 @@ class SpaceTroubles(msgspec.Struct):
         return self.table.me.name if self.table.me.name in trouble.factories else trouble.factories[0]
 
     def _in_words(self, trouble: Trouble) -> Trouble:
-        witness, key = self._witness(trouble), (trouble.name, trouble.target)
+        witness = self._witness(trouble)
+        key = (trouble.name, trouble.target)
         said = self._answer(witness).conditions or ()
         problems = tuple(one.problem for one in said if (one.name, one.target) == key)
         return replace(trouble, problems=problems, said_by=witness) if problems else trouble

@@ -24,10 +24,8 @@ class Lingering:
         """By machine."""
 
     async def follow(self, programs: Iterable[Program], machines: Mapping[str, Machine]) -> None:
-        before, self._pids = (
-            self._pids,
-            {one.machine: one.signed_off_pid for one in programs if one.signed_off_pid},
-        )
+        before = self._pids
+        self._pids = {one.machine: one.signed_off_pid for one in programs if one.signed_off_pid}
         for uuid, pid in before.items():
             if (machine := machines.get(uuid)) and machine.spec.leave:
                 with suppress(OSError):  # it then exits by itself

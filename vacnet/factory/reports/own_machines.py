@@ -41,7 +41,8 @@ class OwnMachines:
         }
         self._by_pid = {pid: one for pid, one in self._by_pid.items() if one.spec.uuid in self._machines}
         host = socket.gethostname().lower()
-        self._host_names, self._boot_wall = {host, host.partition(".")[0]}, time.time() - boot_seconds()
+        self._host_names = {host, host.partition(".")[0]}
+        self._boot_wall = time.time() - boot_seconds()
 
     def __contains__(self, uuid: str) -> bool:
         return uuid in self._machines
@@ -70,5 +71,6 @@ class OwnMachines:
 def _names(spec: Spec) -> set[str]:
     """Guests and Celery's `%n` leave out the domain. The rest is unique if it has the host's name."""
     name = spec.name.lower()
-    short, host = name.partition(".")[0], spec.factory.lower().partition(".")[0]
+    short = name.partition(".")[0]
+    host = spec.factory.lower().partition(".")[0]
     return {name, spec.host_name.lower(), short if host in short else name} - {""}

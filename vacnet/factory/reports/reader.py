@@ -68,8 +68,12 @@ class ReportReader:
         tell: Callable[[WorkersReported], None],
     ) -> None:
         """`machines` returns the unfinished ones, and `targets` today's targets by name."""
-        self._machines, self._targets, self._fetch, self._tell = machines, targets, fetch, tell
-        self._own, self._lingering = OwnMachines(), Lingering()
+        self._machines = machines
+        self._targets = targets
+        self._fetch = fetch
+        self._tell = tell
+        self._own = OwnMachines()
+        self._lingering = Lingering()
         self._watched: dict[str, _Watched] = {}
         self._sources: dict[_Place, Source] = {}
         self._jobs = Tasks[str | _Place, None]()
@@ -135,15 +139,19 @@ class ReportReader:
         for machine in self._machines():
             if machine.spec.target.queue:
                 machines[machine.spec.target.name][machine.spec.uuid] = machine
-        before, self._watched = self._watched, {}
+        before = self._watched
+        self._watched = {}
         if not (machines or before):
             return
         for name in machines.keys() | {name for name, last in before.items() if last.machines}:
-            scheduled, now = self._targets().get(name), machines.get(name, {})
+            scheduled = self._targets().get(name)
+            now = machines.get(name, {})
             if scheduled and (queue := queue_with_reports(target := scheduled.definition)):
                 watched = self._watched[name] = before.get(name) or _Watched(target, queue)
                 watched.ended = {uuid: one for uuid, one in watched.machines.items() if uuid not in now}
-                watched.target, watched.queue, watched.machines = target, queue, now
+                watched.target = target
+                watched.queue = queue
+                watched.machines = now
                 watched.is_rolling_out = _is_rolling_out(scheduled)
         self._own.use(one for each in self._watched.values() for one in (each.machines | each.ended).values())
 
@@ -172,7 +180,9 @@ class ReportReader:
         if not readings:
             return WorkersReported(watched.target.name, None)
         may_be_silent = not any(source.reading and source.is_just_back for source in sources)
-        before, watched.tallies, reports = watched.tallies, {}, []
+        before = watched.tallies
+        watched.tallies = {}
+        reports = []
         for uuid in watched.machines | watched.ended:
             found = [one for place in places for one in programs[place].get(uuid, ())]
             if found or uuid in before:

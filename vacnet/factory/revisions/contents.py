@@ -92,7 +92,8 @@ class ContentsReader:
     def still_has(self, contents: Contents) -> bool:
         """Return whether `read` would return these contents again. Another thread may be reading."""
         twin = ContentsReader(self._sources)
-        twin._last, twin._known = contents, self._known
+        twin._last = contents
+        twin._known = self._known
         try:
             return twin.read() is contents
         except UnreadableError:
@@ -170,7 +171,8 @@ def _linked(sources: Sources) -> Iterator[str]:
     """Yield the files that credentials link to, by the paths under which a walk finds them."""
     for link in filter(os.path.islink, sources.renewed):
         for place in sources.places:
-            real, folder = os.path.realpath(link), os.path.realpath(place.path)
+            real = os.path.realpath(link)
+            folder = os.path.realpath(place.path)
             if real.startswith(f"{folder}/"):
                 yield place.path + real.removeprefix(folder)
 

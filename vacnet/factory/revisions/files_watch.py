@@ -38,7 +38,8 @@ class FilesWatch:
 
     def __init__(self, sources: Sources, looked: Callable[[], None]) -> None:
         """Call `looked` after each attempt to read the files."""
-        self._reader, self._threads = ContentsReader(sources), HangSafeReader()
+        self._reader = ContentsReader(sources)
+        self._threads = HangSafeReader()
         self._place = ", ".join(one.path for one in sources.places)
         self._looked = looked
         self._hurry = asyncio.Event()
@@ -127,7 +128,8 @@ class FilesWatch:
 
     async def look(self, now: float) -> None:
         """Read the files once."""
-        contents, error = self.contents, None
+        contents = self.contents
+        error = None
         try:
             contents = await self._threads.run(self._place, self._reader.read)
         except ProblemError as unreadable:
@@ -136,7 +138,9 @@ class FilesWatch:
             self._note_change(contents, now)
         elif error != self._error:
             self.seen_at = now
-        self.contents, self._error, self.looked_at = contents, error, now
+        self.contents = contents
+        self._error = error
+        self.looked_at = now
         if self.is_quiet:
             self._quiet_at = now
 

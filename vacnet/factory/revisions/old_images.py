@@ -58,18 +58,21 @@ class OldImages(msgspec.Struct):
 
     async def run(self) -> None:
         await self.load()
-        seen, due_at = None, 0.0
+        seen = None
+        due_at = 0.0
         while True:
             await tick(CHECK_SECONDS)
             state = self.catalog.all(), {target.revision for target in self._of_machines()}
             if state != seen or boot_seconds() >= due_at:
                 await self.remove(time.time())
-                seen, due_at = state, boot_seconds() + REPEAT_SECONDS
+                seen = state
+                due_at = boot_seconds() + REPEAT_SECONDS
 
     async def load(self) -> None:
         with suppress(msgspec.DecodeError):  # there is none yet
             text = await self.record.text(RECORD_KEY)
-            self._histories, self._saved = msgspec.json.decode(text, type=dict[str, _History]), text
+            self._histories = msgspec.json.decode(text, type=dict[str, _History])
+            self._saved = text
 
     async def remove(self, now_wall: float) -> None:
         """Note the present images of all targets, and remove the old ones."""
@@ -90,7 +93,8 @@ class OldImages(msgspec.Struct):
                     log.warning("image.not-removed", engine=engine, why=str(error))
 
     async def _note(self, target: Target) -> None:
-        history, image = self._histories.get(target.name, _History()), self.drivers.stored_image(target)
+        history = self._histories.get(target.name, _History())
+        image = self.drivers.stored_image(target)
         if image == history.current:
             return
         # A mistyped name, or a version that never ran here, must not displace the last one that did.
@@ -106,7 +110,8 @@ class OldImages(msgspec.Struct):
             return True
 
     def _forget_removed_targets(self, now_wall: float) -> None:
-        offered, absent = {target.name for target in self.catalog.all()}, []
+        offered = {target.name for target in self.catalog.all()}
+        absent = []
         for name, history in list(self._histories.items()):
             if name in offered or self.catalog.is_missing_by_error(name):
                 history.gone_wall = None

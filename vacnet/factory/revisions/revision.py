@@ -68,7 +68,8 @@ class TargetRevision(msgspec.Struct):
             saved.options, saved.restarts = wanted
             saved.revision = self._revision()
         if wanted != self._wanted:
-            self._wanted, self._wanted_at = wanted, now
+            self._wanted = wanted
+            self._wanted_at = now
             if wanted != (saved.options, saved.restarts):
                 self._edited_at = min(self._edited_at, now)
                 self.files.hurry()
@@ -85,7 +86,8 @@ class TargetRevision(msgspec.Struct):
 
     def advance(self) -> Change | None:
         """Take in what the files' watch has seen; return an edit that is over."""
-        saved, watch = self.saved, self.files
+        saved = self.saved
+        watch = self.files
         self.checked_at = watch.looked_at
         files = self._keyed(watch.contents.digest) if watch.contents.digest else saved.files
         if not saved.first_files:
@@ -98,20 +100,25 @@ class TargetRevision(msgspec.Struct):
             return self._finish(saved.files, self._edited_at, self._wanted_at)
         if not watch.is_readable or not (watch.is_quiet or files == saved.files):
             return None
-        began_at, self._files_edited_at = min(self._edited_at, self._files_edited_at), math.inf
+        began_at = min(self._edited_at, self._files_edited_at)
+        self._files_edited_at = math.inf
         return self._finish(files, began_at, max(self._wanted_at, watch.seen_at))
 
     def _finish(self, files: bytes, began_at: float, ended_at: float) -> Change | None:
         if began_at == math.inf:
             return None
-        saved, (options, restarts) = self.saved, self._wanted
+        saved = self.saved
+        options, restarts = self._wanted
         changed = {
             "options": options != saved.options,
             "files": files != saved.files,
             "restart": restarts != saved.restarts,
         }
-        saved.options, saved.files, saved.restarts = options, files, restarts
-        saved.revision, self._edited_at = self._revision(), math.inf
+        saved.options = options
+        saved.files = files
+        saved.restarts = restarts
+        saved.revision = self._revision()
+        self._edited_at = math.inf
         if causes := tuple(cause for cause, has_changed in changed.items() if has_changed):
             self.revised_at = ended_at
         return Change(began_at, ended_at, causes)

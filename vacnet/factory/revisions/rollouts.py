@@ -85,8 +85,10 @@ class Rollouts(msgspec.Struct):
         return [self._report(target, now) for target in self._targets()]
 
     def _report(self, target: ScheduledTarget, now: float) -> HostRollout:
-        name, row = target.name, target.rollout.row(target.local, now)
-        revision, stop = self.revisions.targets[name], self._stops.get(name)
+        name = target.name
+        row = target.rollout.row(target.local, now)
+        revision = self.revisions.targets[name]
+        stop = self._stops.get(name)
         is_stopped = row.stopped and revision.is_settled
         stopped = stop.problem if stop and is_stopped and stop.revision == revision.saved.revision else None
         no_room = _no_room(target, now) if revision.is_settled else None
@@ -126,7 +128,8 @@ class Rollouts(msgspec.Struct):
         for target in self._targets():
             if target.name not in self.revisions.targets:  # removed while the record was read
                 continue
-            stop, revision = self._stops.get(target.name), target.definition.revision
+            stop = self._stops.get(target.name)
+            revision = target.definition.revision
             stop = stop if stop and stop.revision == revision else None
             if target.rollout.is_stopped and target.rollout.row(target.local, now).stopped:
                 stops[target.name] = replace(stop or await self._explain(target), seen_at=now)
@@ -143,7 +146,9 @@ class Rollouts(msgspec.Struct):
             yield from (self.images.failure(name), self.revisions.problem(name))
 
     async def _explain(self, target: ScheduledTarget) -> _Stop:
-        name, revision, fault = target.name, target.definition.revision, target.rollout.fault
+        name = target.name
+        revision = target.definition.revision
+        fault = target.rollout.fault
         cause, machine = await (self._fault(fault) if fault else self._crash(target))
         remedy = (
             f"roll back with `vacnet config push --undo`, or try again with `vacnet target restart {name}`"
@@ -177,7 +182,8 @@ class Rollouts(msgspec.Struct):
 
     async def _last_failure(self, target: ScheduledTarget) -> MachineRecord | None:
         """Return the last successor that ended with an error or, if none did, by itself."""
-        since, ended = self.revisions.targets[target.name].revised_at, await self._ended()
+        since = self.revisions.targets[target.name].revised_at
+        ended = await self._ended()
         own = (row for row in ended if row.target == target.name and row.created_boot >= since)
         failed = [row for row in own if not read_outcome(row).stopped]
         return min(failed, key=lambda row: row.outcome_kind != Kind.ERROR, default=None)

@@ -58,15 +58,19 @@ class Versions(msgspec.Struct):
         self._config = config
         saved = await self.revisions.record.text(RECORD_KEY)
         with suppress(msgspec.DecodeError):  # there is none yet
-            self._targets, self._saved = msgspec.json.decode(saved, type=dict[str, _Pushed]), saved
+            self._targets = msgspec.json.decode(saved, type=dict[str, _Pushed])
+            self._saved = saved
 
     def review(self) -> None:
         """Follow pushes and revisions, and tell the agent."""
-        push, now = read_push(self._config), boot_seconds()
+        push = read_push(self._config)
+        now = boot_seconds()
         push_id, self._generation = (push.id, push.generation) if push else ("", 0)
-        self._switched_at, self._is_edited = push.switched_at if push else math.inf, None
+        self._switched_at = push.switched_at if push else math.inf
+        self._is_edited = None
         if push_id != self._push:
-            self._push, self._loaded_at = push_id, now + LOAD_SECONDS
+            self._push = push_id
+            self._loaded_at = now + LOAD_SECONDS
         self.host.set_versions({name: self._follow(name, one, now) for name, one in self._revisions()})
         remembered = self.revisions.restarts()
         self._targets = {name: one for name, one in self._targets.items() if name in remembered}
@@ -84,7 +88,8 @@ class Versions(msgspec.Struct):
         return ((name, one) for name, one in self.revisions.targets.items() if name in names)
 
     def _follow(self, name: str, revision: TargetRevision, now: float) -> Version:
-        contents, restarts = revision.contents, revision.saved.restarts
+        contents = revision.contents
+        restarts = revision.saved.restarts
         one = self._targets[name] = self._targets.get(name) or self._new(contents, now)
         if one.edit[0] != contents:
             one.edit = contents, restarts
@@ -99,8 +104,10 @@ class Versions(msgspec.Struct):
             )
         changed_in = self._generation if has_changed or one.may_be_edited else one.changed_in
         if revision.is_settled and revision.checked_at >= self._loaded_at:
-            one.push, one.generation = self._push, self._generation
-            one.contents, one.changed_in = contents, changed_in
+            one.push = self._push
+            one.generation = self._generation
+            one.contents = contents
+            one.changed_in = changed_in
             one.may_be_edited = has_changed and self._was_edited_since_push()
         return versions.pushed(changed_in, self._generation if has_changed else one.generation)
 

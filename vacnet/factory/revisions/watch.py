@@ -67,9 +67,12 @@ class Revisions(msgspec.Struct):
 
     def follow(self, targets: tuple[Target, ...]) -> None:
         """Follow these targets from now on, with the present settings."""
-        settings, now, watches = self.settings(), boot_seconds(), {}
+        settings = self.settings()
+        now = boot_seconds()
+        watches = {}
         self._definitions = {target.name: target for target in targets}
-        before, self.targets = self.targets, {}
+        before = self.targets
+        self.targets = {}
         complete = [in_force(one, settings) for one in targets]
         credentials = {path for target in complete for path in credentials_of(target)}
         for target in complete:
@@ -78,7 +81,8 @@ class Revisions(msgspec.Struct):
                 watches[sources] = self._watches.get(sources) or self._new_watch(sources)
             saved = self._stored.targets.setdefault(target.name, Saved())
             revision = before.get(target.name) or TargetRevision(self._stored.key, saved, watches[sources])
-            revision.files, self.targets[target.name] = watches[sources], revision
+            revision.files = watches[sources]
+            self.targets[target.name] = revision
             revision.want(options_digest(target), now, is_copy=self.are_settings_a_copy())
         self._watches = watches
         self._watches_changed.set()
@@ -92,7 +96,8 @@ class Revisions(msgspec.Struct):
 
     def definition(self, target: str) -> Target:
         """Return a target with its revision."""
-        plain, revision = self._definitions[target], self.targets[target].saved.revision
+        plain = self._definitions[target]
+        revision = self.targets[target].saved.revision
         if plain.revision != revision:  # the same object each time, which makes comparing them cheap
             self._definitions[target] = replace(plain, revision=revision)
         return self._definitions[target]
@@ -158,7 +163,8 @@ class Revisions(msgspec.Struct):
 
     def _review(self) -> None:
         """Take in all looks that came together: saving and `changed` deal with all targets each time."""
-        looked, self._looked = self._looked, set()
+        looked = self._looked
+        self._looked = set()
         has_changed = must_save = False
         for name, target in self.targets.items():
             if (watch := target.files) not in looked:
@@ -169,7 +175,8 @@ class Revisions(msgspec.Struct):
                 self._log(name, change)
             must_save |= target.saved.files != before or change is not None
             if watch.is_quiet and self._shared.get(name, b"") != watch.contents.shared_digest:
-                self._shared[name], has_changed = watch.contents.shared_digest, True
+                self._shared[name] = watch.contents.shared_digest
+                has_changed = True
             has_changed |= change is not None
         if must_save:
             self._save()

@@ -34,7 +34,8 @@ from vacnet.quantities import duration_in_words
 
 AT_ONCE = 16
 """Epilogs of one target that run side by side."""
-RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 5.0, 300.0
+RETRY_SECONDS_MIN = 5.0
+RETRY_SECONDS_MAX = 300.0
 ROOM_SECONDS = 30.0
 """Long enough for two retries of an epilog that fails at once."""
 NOT_MADE = "not-made"
@@ -141,7 +142,8 @@ class Epilogs(msgspec.Struct):
             free_room()
 
     async def _retry(self, backlog: _Backlog, target: str) -> None:
-        backlog.is_retrying, pause = True, self.retry_seconds
+        backlog.is_retrying = True
+        pause = self.retry_seconds
         while backlog.failed:
             await asyncio.sleep(pause)
             machine_id, (_, ending) = next(iter(backlog.failed.items()))
@@ -172,7 +174,8 @@ class Epilogs(msgspec.Struct):
             failed_wall = await self._keep_failure(machine_id, epilog, ending, began_wall)
             backlog.failed[machine_id] = backlog.failed.pop(machine_id, (failed_wall, ending))
             if backlog.problem is None or boot_seconds() >= backlog.worded_at + FAULT_SHOWN_SECONDS:
-                backlog.problem, backlog.worded_at = problem, boot_seconds()
+                backlog.problem = problem
+                backlog.worded_at = boot_seconds()
         self._warn()
         return problem is None
 

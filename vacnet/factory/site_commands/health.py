@@ -64,16 +64,21 @@ class _Check(msgspec.Struct):
     def note_pass(self, not_here: Problem | None, now: float) -> None:
         if self.fails:
             self.passes_since = now
-        self.failures, self.not_here, self.has_result = 0, not_here, True
+        self.failures = 0
+        self.not_here = not_here
+        self.has_result = True
 
     def note_failure(self, problem: Problem, now: float) -> None:
-        was_failing, was_shown = self.fails, self.warning(now) is not None
+        was_failing = self.fails
+        was_shown = self.warning(now) is not None
         self.failures += 1
         self.has_result |= self.fails
         if self.fails and not was_failing:
-            self.not_here, self.is_flapping = None, now < self.passes_since + QUIET_SECONDS
+            self.not_here = None
+            self.is_flapping = now < self.passes_since + QUIET_SECONDS
         if self.fails and (not was_shown or now >= self.worded_at + QUIET_SECONDS):
-            self.failure, self.worded_at = problem, now
+            self.failure = problem
+            self.worded_at = now
 
     def warning(self, now: float) -> Problem | None:
         is_shown = self.fails or (self.is_flapping and now < self.passes_since + QUIET_SECONDS)
@@ -134,7 +139,8 @@ class HealthCommands(msgspec.Struct):
             await asyncio.sleep(self.pace.confirm if check.failures == 1 else pause)
 
     def _report(self) -> None:
-        checks, now = self._checks, boot_seconds()
+        checks = self._checks
+        now = boot_seconds()
         blocked: Mapping[Rule, Mapping[str, Problem | None]] = {
             Rule.HEALTH_FAILED: {name: check.failure for name, check in checks.items() if check.fails},
             Rule.HEALTH_UNCHECKED: {

@@ -56,7 +56,8 @@ class Prologs(msgspec.Struct):
         Raises:
             UnavailableError: the command fails.
         """
-        name, command = spec.target.name, spec.target.prolog_command
+        name = spec.target.name
+        command = spec.target.prolog_command
         runner = self._runners.setdefault(name, CommandRunner("prolog", Output.OWN_SECRET, "the token"))
         lock = self.pending.lock(spec.id, 0.0) if spec.target.epilog_command else nullcontext()
         try:

@@ -99,7 +99,8 @@ def _printable(value: object) -> object:
 
 
 def _header(status: Status) -> Message:
-    vac, version = status.settings.vacquery, f"vacnet {status.version}"
+    vac = status.settings.vacquery
+    version = f"vacnet {status.version}"
     site = status.settings.factory.site or vac.space.partition(".")[2] or vac.space
     return {
         "vac_version": version,

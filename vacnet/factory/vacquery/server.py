@@ -99,7 +99,8 @@ class VacResponder:
 
     def _read_status(self) -> Status:
         """Return the state of the factory, which is at most a second old."""
-        now, factory = boot_seconds(), self._factory
+        now = boot_seconds()
+        factory = self._factory
         if self._status is None or now - self._read_at >= STATUS_SECONDS:
             self._read_at = now
             self._status = Status(
@@ -145,7 +146,8 @@ def _is_allowed(address: str, networks: tuple[str, ...]) -> bool:
 
 def _measure_host(state_directory: str) -> Mapping[str, int | float | str]:
     """Return measurements of the host, with Vac's names."""
-    memory, swap = psutil.virtual_memory(), psutil.swap_memory()
+    memory = psutil.virtual_memory()
+    swap = psutil.swap_memory()
     disks = {"root": "/tmp", "vac": state_directory, "daemon": state_directory}  # noqa: S108 (Vac's own choice)
     return {
         "load_average": round(os.getloadavg()[2], 2),

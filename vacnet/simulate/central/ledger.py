@@ -110,7 +110,8 @@ class Ledger:
 
     def __init__(self, site: Site, clock: Clock, seed: int) -> None:
         """Begin with empty hosts."""
-        self.site, self.clock = site, clock
+        self.site = site
+        self.clock = clock
         self.log = RunLog(workloads(site, clock, seed))
         self.targets = {target.name: target for target in site.targets}
         self.usage = {name: Usage(_usual_seconds(site.payload(name))) for name in self.targets}
@@ -140,7 +141,8 @@ class Ledger:
 
     def count(self, host: Host, uses: Allocation, sign: int) -> None:
         """Add a machine or kept room to the sums, or with a `sign` of -1 remove it."""
-        usage, empty = self.usage[uses.target.name], self._empty[host.kind.name]
+        usage = self.usage[uses.target.name]
+        empty = self._empty[host.kind.name]
         usage.machines += sign
         usage.processors += sign * uses.processors
         usage.work += sign * host.work(uses.processors)
@@ -165,10 +167,12 @@ class Ledger:
 
     def note_failure(self, name: str) -> None:
         """Count a machine that has ended without a job."""
-        usage, queue = self.usage[name], self.log.workloads[name].queue
+        usage = self.usage[name]
+        queue = self.log.workloads[name].queue
         if queue.waiting(self.clock.now):
             taken = len(queue.taken_at)
-            usage.failures, usage.taken_then = 1 + usage.failures * (taken == usage.taken_then), taken
+            usage.failures = 1 + usage.failures * (taken == usage.taken_then)
+            usage.taken_then = taken
 
     def processors_left(self, target: Target) -> int:
         """Return how many more processors the target's limit allows."""
@@ -176,7 +180,8 @@ class Ledger:
 
     def wanted(self, target: Target) -> int:
         """Return for how many more of its smallest machines a target has jobs, within its limits."""
-        workload, usage = self.log.workloads[target.name], self.usage[target.name]
+        workload = self.log.workloads[target.name]
+        usage = self.usage[target.name]
         machines = (target.max_machines_running or math.inf) - usage.machines
         allowed = min(machines, self.processors_left(target) // target.min_processors) + len(usage.kept)
         if usage.failures >= FAILURES_MAX and usage.taken_then == len(workload.queue.taken_at):
@@ -188,14 +193,16 @@ class Ledger:
         """Work out what is due to each target. As for vacnet, a group has the shares of its busy members."""
         capacity = sum(kind.count * kind.processors * kind.benchmark_per_processor for kind in self.up)
         factors = self.memory.factors(capacity, self.clock.now)
-        contenders, demands = [], {}
+        contenders = []
+        demands = {}
         for name, target in self.targets.items():
             usage = self.usage[name]
             fitting = [(kind.count * self.fitting[name][kind.name], kind) for kind in self.up]
             most = target.min_processors * sum(n * kind.benchmark_per_processor for n, kind in fitting)
             places = sum(n for n, _ in fitting) or 1
             more = (self.wanted(target) - len(usage.kept)) * most / places
-            factor, size = factors.get(name, 1.0), most / places
+            factor = factors.get(name, 1.0)
+            size = most / places
             usage.share = target.target_share * factor
             usage.margin = size * rounds_down(factor, self.clock.now - usage.started_at)
             contenders.append(Contender(name, name, usage.share, usage.work))

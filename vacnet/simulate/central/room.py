@@ -39,7 +39,8 @@ def keep_room(ledger: Ledger, target: Target) -> bool:
 
 def _possible_rooms(ledger: Ledger, target: Target) -> Iterator[Room]:
     """Yield the room that each host could make, emptiest host first."""
-    targets, now = ledger.targets.values(), ledger.clock.now
+    targets = ledger.targets.values()
+    now = ledger.clock.now
     is_large = target.name in placement.large_targets(targets)
     may_ask = any(
         one.yield_seconds and ledger.usage[one.name].machines for one in targets if one is not target
@@ -61,8 +62,11 @@ def _possible_rooms(ledger: Ledger, target: Target) -> Iterator[Room]:
 
 
 def _expected_end(ledger: Ledger, machine: Machine, *, is_asked: bool) -> float:
-    target, now, worker = machine.uses.target, ledger.clock.now, machine.worker
-    workload, usual = ledger.log.workloads[target.name], ledger.usage[target.name].usual_seconds
+    target = machine.uses.target
+    now = ledger.clock.now
+    worker = machine.worker
+    workload = ledger.log.workloads[target.name]
+    usual = ledger.usage[target.name].usual_seconds
     if is_asked or machine in ledger.leaving:
         return min(worker.leave_by, now + target.yield_seconds)
     if not workload.payload.stays:
@@ -83,7 +87,8 @@ def release(ledger: Ledger, room: Room) -> None:
 def release_unneeded(ledger: Ledger) -> None:
     """Give up room for which a target has no jobs any more, or without which it has its share."""
     for room in reversed(ledger.rooms()):
-        usage, target = ledger.usage[room.uses.target.name], ledger.targets[room.uses.target.name]
+        usage = ledger.usage[room.uses.target.name]
+        target = ledger.targets[room.uses.target.name]
         if len(usage.kept) > ledger.wanted(target) or usage.surplus >= room.host.work(room.uses.processors):
             release(ledger, room)
 
@@ -144,9 +149,11 @@ def _leavers(ledger: Ledger, host: Host, target: Target, free: Resources) -> lis
 def _may_ask(ledger: Ledger, host: Host, target: Target, leavers: list[Machine]) -> bool:
     """Return whether the target of the last leaver can spare it. No two targets can push each other out."""
     name = leavers[-1].uses.target.name
-    taker, giver = ledger.usage[target.name], ledger.usage[name]
+    taker = ledger.usage[target.name]
+    giver = ledger.usage[name]
     lost = host.work(sum(one.uses.processors for one in leavers if one.uses.target.name == name))
-    left, has = round(giver.work - lost, 6), round(taker.work + host.work(target.min_processors), 6)
+    left = round(giver.work - lost, 6)
+    has = round(taker.work + host.work(target.min_processors), 6)
     keeps_its_due = left >= round(giver.due, 6)
     both_in_their_own = left >= round(giver.own, 6) and has <= round(taker.own, 6)
     is_the_first = not taker.machines and giver.surplus > 0 and left > 0

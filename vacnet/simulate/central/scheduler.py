@@ -29,9 +29,11 @@ class CentralSpace:
 
     def __init__(self, site: Site, seed: int) -> None:
         """Create all hosts, and decide for the first time at the start of the run."""
-        self.site, self.clock = site, Clock()
+        self.site = site
+        self.clock = Clock()
         self.ledger = Ledger(site, self.clock, seed)
-        self.log, self._is_due = self.ledger.log, False
+        self.log = self.ledger.log
+        self._is_due = False
         self.log.assumed = without_reserve(site, "central")
         for workload in self.log.workloads.values():
             workload.on_change = self._decide_soon
@@ -42,7 +44,8 @@ class CentralSpace:
         self.clock.after(self._review_seconds, self._review)
 
     def _site_changed(self) -> None:
-        ledger, now = self.ledger, self.clock.now
+        ledger = self.ledger
+        now = self.clock.now
         ledger.targets = {target.name: target for target in self.site.targets_at(now)}
         ledger.memory.set_targets(ledger.targets.values(), now)
         ledger.up = self.site.up(now)
@@ -61,7 +64,8 @@ class CentralSpace:
             self.clock.after(0.0, self._decide)
 
     def _decide(self) -> None:
-        ledger, self._is_due = self.ledger, False
+        ledger = self.ledger
+        self._is_due = False
         ledger.divide()
         room.release_unneeded(ledger)
         for ready, free in room.rooms_that_are_ready(ledger):
@@ -86,7 +90,8 @@ class CentralSpace:
 
     def _start_anywhere(self, target: Target) -> bool:
         """Start a machine on the host that others need least and that is fullest, if it fits on any."""
-        ledger, usage = self.ledger, self.ledger.usage[target.name]
+        ledger = self.ledger
+        usage = self.ledger.usage[target.name]
         life = (
             target.max_wallclock_seconds
             if self.site.payload(target.name).stays
@@ -105,7 +110,8 @@ class CentralSpace:
 
     def _needed_by_others(self, kind: Hosts, target: Target) -> float:
         """Return which part of their possible machines other targets have on one processor of such a host."""
-        ledger, needed = self.ledger, 0.0
+        ledger = self.ledger
+        needed = 0.0
         for name, fitting in ledger.fitting.items():
             if name != target.name and ledger.targets[name].target_share and fitting[kind.name]:
                 everywhere = sum(one.count * fitting[one.name] for one in ledger.up)
@@ -113,7 +119,8 @@ class CentralSpace:
         return round(needed, 12)
 
     def _start(self, host: Host, target: Target, free: Resources) -> None:
-        now, workload = self.clock.now, self.log.workloads[target.name]
+        now = self.clock.now
+        workload = self.log.workloads[target.name]
         processors = min(placement.fits(target, free), self.ledger.processors_left(target))
         if each := workload.payload.jobs_per_processor:  # no larger than what waits
             processors = max(target.min_processors, math.ceil(min(processors, workload.unserved() / each)))

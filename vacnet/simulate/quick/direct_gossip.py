@@ -37,7 +37,8 @@ class DirectGossip(Gossip):
 
     def connect(self, reachable: Collection[DirectGossip], now: float) -> None:
         """Hear these factories from now on. All others are silent at once."""
-        before, self._peers = self._peers, {one.name: one for one in reachable if one is not self}
+        before = self._peers
+        self._peers = {one.name: one for one in reachable if one is not self}
         for name in (name for name in before if name not in self._peers):
             silence = constants.LIVE_BEATS * self.table.heartbeat.seconds
             self.table.factories[name].heard_at = now - silence
@@ -45,8 +46,11 @@ class DirectGossip(Gossip):
         for name, peer in self._peers.items():
             member = self.table.factories.get(name) or self.table.add(name, peer.epoch, now)
             if member and peer is not before.get(name):
-                member.heard_at, member.row, member.row_version = math.inf, peer.table.me.row, 1
-                self._unread[name], self._connected_at = dict(peer.table.announced), now
+                member.heard_at = math.inf
+                member.row = peer.table.me.row
+                member.row_version = 1
+                self._unread[name] = dict(peer.table.announced)
+                self._connected_at = now
                 self._events.append(core.FactoryLive(name))
         self.rests_until = now
         self._read_by(now)
@@ -59,7 +63,8 @@ class DirectGossip(Gossip):
     def hear(self, factory: str, row: TargetRow, now: float, *, urgent: bool) -> None:
         self._unread.setdefault(factory, {})[row.target] = row
         if urgent:
-            self._is_urgent, self.rests_until = True, now
+            self._is_urgent = True
+            self.rests_until = now
         self._read_by(now if urgent else max(self.rests_until, now + constants.COALESCE_SECONDS))
 
     # --- what the agent calls -----------------------------------------------------------------------------
@@ -86,13 +91,16 @@ class DirectGossip(Gossip):
                 peer.hear(self.name, row, now, urgent=urgent)
 
     def events(self) -> list[core.GossipEvent]:
-        events, self._events = self._events, []
+        events = self._events
+        self._events = []
         for factory, rows in self._unread.items():
             known = self.table.factories[factory].targets
             changes = {target: RowChange(known.find(target), row) for target, row in rows.items()}
             known.data.update(rows)
             events.append(core.RowsChanged(factory, changes, self._is_urgent))
-        self._unread, self._is_urgent, self._read_at = {}, False, math.inf
+        self._unread = {}
+        self._is_urgent = False
+        self._read_at = math.inf
         return events
 
     def next_timer(self) -> float:

@@ -44,7 +44,8 @@ class RestingAgent(Agent):
         """Return when a target next needs a decision of this factory."""
         if target.space.overflow:  # its row says that it is full, and it has to see when jobs begin to wait
             return now
-        table, status = self.gossip.table, target.space.status
+        table = self.gossip.table
+        status = target.space.status
         row = table.announced[target.name]
         is_full = not (table.me.row.processors_free or row.can_start)
         has_nothing_to_do = is_full or (target.reason is not None and target.reason.rule in _NOTHING_TO_DO)

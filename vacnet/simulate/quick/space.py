@@ -20,7 +20,8 @@ class QuickSpace(AgentSpace):
     """A running quick simulation."""
 
     def _start(self, node: Node) -> None:
-        restored, rng = node.restore(self.clock.now), Random(node.rng.random())
+        restored = node.restore(self.clock.now)
+        rng = Random(node.rng.random())
         agent = RestingAgent(node.settings, restored, node.keys, rng, node.now)
         agent.slack_seconds = self.site.slack_seconds
         node.start(agent)

@@ -30,7 +30,8 @@ from vacnet.site.push.moved_files import OWNER_ONLY, MovedFiles, is_private
 from vacnet.site.push.references import find_references, inside
 
 GIT_SECONDS = 60
-_READ, _EXECUTE = 0o444, 0o111
+_READ = 0o444
+_EXECUTE = 0o111
 
 
 class Checkout:
@@ -42,7 +43,8 @@ class Checkout:
             text = f"{directory} has no directory conf.d"
             remedy = "use --from with the directory that contains conf.d and files"
             raise CommandError("push.no-checkout", text, remedy, exit_code=Exit.NO_INPUT)
-        self._directory, self._config = directory, config
+        self._directory = directory
+        self._config = config
         self._ownership = read_ownership(directory, installed_in=config)
         found = dict(walk(directory, lambda path: not self._ownership.is_shared(path)))
         self._hides_all = not (directory.stat().st_mode | found["conf.d"].st_mode) & stat.S_IROTH
@@ -72,7 +74,8 @@ class Checkout:
         return Entry("file", mode, "", "", contents.add_file(self._directory / path))
 
     def _link(self, path: str) -> str:
-        link, top = self._directory / path, self._directory.resolve()
+        link = self._directory / path
+        top = self._directory.resolve()
         target, real = os.readlink(link), Path(os.path.realpath(link))  # noqa: PTH115 (as written)
         is_sent = any(real.is_relative_to((top / one).resolve()) for one in FOLDERS)
         if os.path.lexists(real) and (real.is_relative_to(top) if target.startswith("/") else not is_sent):

@@ -41,7 +41,8 @@ class CheckoutPlanner(Planner):
         Raises:
             CommandError: no host may switch.
         """
-        own, (present, history) = self._own, self._share()
+        own = self._own
+        present, history = self._share()
         sent = checkout.tree(present)
         tree = self._with_needed_files(checkout, sent, present)
         if history and (last := self._contents.stored_tree(history.tree, own)).paths == tree.paths:
@@ -55,7 +56,8 @@ class CheckoutPlanner(Planner):
         if own.survey.edited and not self._force:
             raise CommandError(self._edited(own).problem.about(own.name))
         kept = (path for path in tree.paths.keys() - sent.paths if tree.paths[path].kind != "directory")
-        (version, *earlier), history = pushed.history.versions, pushed.history
+        (version, *earlier) = pushed.history.versions
+        history = pushed.history
         history = replace(history, versions=(replace(version, kept=tuple(sorted(kept))), *earlier))
         plan = self._plan(Goal.PUSH, replace(pushed, history=history), self._reached())
         return replace(plan, overwritten=newer)

@@ -45,7 +45,8 @@ class Contents:
 
     def add_file(self, path: Path) -> str:
         """Copy a file of this computer, and return its digest."""
-        found, start = hashlib.sha256(), self._file.tell()
+        found = hashlib.sha256()
+        start = self._file.tell()
         with path.open("rb") as file:
             while piece := file.read(PIECE_BYTES):
                 found.update(piece)
@@ -90,7 +91,8 @@ class Contents:
             self._fetch_from(host, files)
 
     def _fetch_from(self, host: Destination, files: deque[tuple[str, str]]) -> None:
-        found, size = hashlib.sha256(), 0
+        found = hashlib.sha256()
+        size = 0
         while files:
             asked = tuple(islice(files, FILES_AT_ONCE))
             if not 0 < len(pieces := host.ask(Read(asked, size)).pieces) <= len(asked):
@@ -103,7 +105,8 @@ class Contents:
                     if found.hexdigest() != digest:
                         raise _changed(host, digest, path)
                     self._spans[digest] = self._file.tell() - size, self._file.tell()
-                    found, size = hashlib.sha256(), 0
+                    found = hashlib.sha256()
+                    size = 0
 
     def _append(self, data: bytes) -> int:
         with suppress(OSError):

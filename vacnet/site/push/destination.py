@@ -54,7 +54,8 @@ class Destination:
     """How it differs from `wanted`."""
 
     def __init__(self, name: str, connect: Callable[[], Pipes]) -> None:
-        self.name, self._connect = name, connect
+        self.name = name
+        self._connect = connect
         self._pipes: Pipes | None = None
         self._turn = threading.Lock()
         self.is_compared = False
@@ -92,7 +93,9 @@ class Destination:
     def compare(self, wanted: Compare) -> Survey:
         if (survey := self.ask(wanted).survey) is None:
             raise self.bad_answer()
-        self.wanted, self.survey, self.is_compared = wanted, survey, True
+        self.wanted = wanted
+        self.survey = survey
+        self.is_compared = True
         return survey
 
     def bad_answer(self) -> CommandError:
@@ -104,7 +107,8 @@ class Destination:
             self._disconnect()
 
     def _disconnect(self) -> None:
-        pipes, self._pipes = self._pipes, None
+        pipes = self._pipes
+        self._pipes = None
         if pipes is not None:
             pipes.close()
 

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from vacnet.host.shared_files import lineage
 from vacnet.site.push.far.messages import Entry
 
-OWNER_ONLY, OWNER_AND_GROUP = 0o700, 0o750
+OWNER_ONLY = 0o700
+OWNER_AND_GROUP = 0o750
 
 
 def is_private(entry: Entry) -> bool:
@@ -72,7 +73,8 @@ class MovedFiles:
 
     def _without_directories(self, old_path: str, new_path: str) -> Entry:
         """Return a file that keeps out the same users as the directories did that it leaves."""
-        file, still_above = self._present[old_path], set(lineage(new_path))
+        file = self._present[old_path]
+        still_above = set(lineage(new_path))
         left = (self._present.get(one) for one in lineage(old_path) if one not in still_above)
         for folder in left:
             if folder and folder.kind == "directory" and not folder.mode & stat.S_IXOTH:

@@ -88,8 +88,11 @@ class Planner:
     def __init__(
         self, own: Destination, others: Sequence[Destination], contents: Contents, author: str, *, force: bool
     ) -> None:
-        self._own, self._others, self._contents = own, tuple(others), contents
-        self._author, self._force = author, force
+        self._own = own
+        self._others = tuple(others)
+        self._contents = contents
+        self._author = author
+        self._force = force
 
     def plan(self, *, undo: bool, to: int | None = None) -> Plan:
         """Return the plan. Hosts that cannot take part get an error.
@@ -118,7 +121,8 @@ class Planner:
         return replace(plan, due=self._due(plan.push, self._reached()))
 
     def _plan_push(self, present: Tree, history: History | None) -> Plan:
-        own, tree = self._own, present
+        own = self._own
+        tree = present
         if history:
             last = self._contents.stored_tree(history.tree, own)
             if present.paths.keys() <= last.paths.keys() and not own.compare(Compare(last)).differing:
@@ -140,7 +144,8 @@ class Planner:
 
     def _plan_undo(self, present: Tree, history: History, to: int | None) -> Plan:
         """Repeating an undo must finish it and never go further back, so only `to` can do that."""
-        own, version = self._own, history.versions[0]
+        own = self._own
+        version = history.versions[0]
         added = present.paths.keys() - self._contents.stored_tree(version.tree, own).paths.keys()
         discarded = tuple(sorted(added.difference(history.unshared)))
         survey = own.compare(Compare(self._restorable(version, present), discarded))
@@ -242,7 +247,8 @@ class Planner:
 
         The base is this host's last push, or a newer one of the same tree that has not reached it.
         """
-        digest, pushes = digest_of(tree), self._pushes()
+        digest = digest_of(tree)
+        pushes = self._pushes()
         base = next((one for one in pushes if one.host is self._own or one.history.tree == digest), None)
         unknown = [one for one in pushes if not (base and base.includes(one.push))]
         # A push that was killed may have reached others but not this host, whose files it has.
@@ -264,12 +270,14 @@ class Planner:
             author=self._author,
             is_undo=bool(back_to),
         )
-        versions, host = tuple(back_to), self._own
+        versions = tuple(back_to)
+        host = self._own
         if not back_to:
             before = replaced[0].history.versions if replaced else self._usual_version(tree)
             new = Version(push.generation, digest_of(tree))
             before = before[1:] if before and before[0].tree == new.tree else before
-            versions, host = (new, *before[:UNDOS_MAX]), replaced[0].host if replaced else host
+            versions = (new, *before[:UNDOS_MAX])
+            host = replaced[0].host if replaced else host
         return Pushed(push, History(versions, tuple(dict.fromkeys(earlier))[:EARLIER_MAX]), host)
 
     def _usual_version(self, tree: Tree) -> tuple[Version, ...]:

@@ -20,15 +20,18 @@ class SiteHosts:
     """This host and the others. `close` it after use."""
 
     def __init__(self, site: Site) -> None:
-        self._site, self._installs = site, install.Plan()
+        self._site = site
+        self._installs = install.Plan()
         self._program = program()
         self._of = {
             host: Destination(host.name, partial(self._log_in, host)) for host in (site.own, *site.others)
         }
         for host, destination in self._of.items():
-            destination.is_named, destination.is_live = host.is_named, host.state == Liveness.LIVE
+            destination.is_named = host.is_named
+            destination.is_live = host.state == Liveness.LIVE
         self.all = tuple(self._of.values())
-        self.own, self.others = self.all[0], self.all[1:]
+        self.own = self.all[0]
+        self.others = self.all[1:]
 
     def close(self) -> None:
         for destination in self.all:
@@ -46,7 +49,8 @@ class SiteHosts:
             self._installs = install.plan_installs(self._site, bare, package)
             self._note(self._installs.problems)
             for host in self._installs.new:
-                self._of[host].error, self._of[host].is_new = None, True
+                self._of[host].error = None
+                self._of[host].is_new = True
         return self._installs.lines()
 
     def upgrade(self, on_upgraded: install.OnUpgraded) -> bool:

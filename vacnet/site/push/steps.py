@@ -25,7 +25,8 @@ class Steps:
     """The steps of one push."""
 
     def __init__(self, plan: Plan, contents: Contents) -> None:
-        self._plan, self._contents = plan, contents
+        self._plan = plan
+        self._contents = contents
         self._names = {host: tree_name(plan.push.generation) for host in plan.due}
         self._asks_for_starts = is_checked(plan)
 
@@ -47,7 +48,8 @@ class Steps:
 
         One host switches before all others. Two pushes at once choose the same one, so only one goes on.
         """
-        plan, own = self._plan, self._plan.own
+        plan = self._plan
+        own = self._plan.own
         ahead = sorted((host for host in plan.due if host is not own), key=lambda host: host.name)
         for host in ahead:
             on_each([host], self._switch, "switching")
@@ -82,7 +84,9 @@ class Steps:
         return is_taken or bool(plan.own.survey.differing) or plan.own.survey.is_interrupted
 
     def _stage(self, host: Destination) -> None:
-        plan, name, survey = self._plan, self._names[host], host.survey
+        plan = self._plan
+        name = self._names[host]
+        survey = host.survey
         begin = Begin(
             name=name,
             wanted=host.wanted,
@@ -126,12 +130,14 @@ def _stops_all(host: Destination) -> bool:
 
 
 def _batches(pieces: Iterable[tuple[str, bytes]]) -> Iterator[Sequence[tuple[str, bytes]]]:
-    batch, size = [], 0
+    batch = []
+    size = 0
     for piece in pieces:
         batch.append(piece)
         size += len(piece[1]) + len(piece[0])
         if size >= PIECE_BYTES:
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
     if batch:
         yield batch

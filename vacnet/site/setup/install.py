@@ -165,7 +165,8 @@ def _why_no_vacnet(plan: Plan, host: Host) -> Failure:
 
 
 def _why_not_upgraded(plan: Plan, host: Host) -> Failure | None:
-    facts, package = plan.facts[host], plan.package
+    facts = plan.facts[host]
+    package = plan.package
     assert package is not None  # noqa: S101 (without one, members are not examined)
     if facts.installed:
         is_stuck = is_older(facts.installed, package.version) and not facts.takes(package)
@@ -204,13 +205,15 @@ def upgrade(site: Site, plan: Plan, on_upgraded: OnUpgraded) -> dict[Host, Failu
         try:
             with WaitingLine(f"upgrading {host.name}, {count} of {len(plan.older)}"):
                 note_begun(site, host)
-                config, must_be_valid = plan.configs[host], "true" if plan.has_failed(host) else ""
+                config = plan.configs[host]
+                must_be_valid = "true" if plan.has_failed(host) else ""
                 send_package(host, package, "upgrade", unit_of(config), config, must_be_valid)
                 if host.state == Liveness.LIVE or plan.facts[host].is_started:
                     _await_live(site, host, package.release)
                 note_succeeded(site, host)
         except ClientError as error:
-            failed[host], culprit = error, host
+            failed[host] = error
+            culprit = host
             continue
         on_upgraded(host, package)
     return failed
@@ -248,7 +251,8 @@ def prepare(site: Site, plan: Plan) -> dict[Host, Failure]:
         return dict.fromkeys(plan.new, CommandError(problem, exit_code=Exit.BAD_SETTINGS))
     keys = "".join(f"{format_key(key.secret, key.role, encrypts=key.encrypts)}\n" for key in loaded.keys)
     users = [word for pair in new_settings.process_users(own).items() for word in pair]
-    peers, names = new_settings.peers_file(site), _factory_names(site, plan)
+    peers = new_settings.peers_file(site)
+    names = _factory_names(site, plan)
 
     def prepare_one(host: Host) -> None:
         if plan.package and plan.gets_package(host):
@@ -266,7 +270,8 @@ def _factory_names(site: Site, plan: Plan) -> dict[Host, str]:
     taken.update(plan.facts[one].node for one in plan.new)
     names = {}
     for host in plan.new:
-        node, listed = plan.facts[host].node, host.peer.host if host.peer else ""
+        node = plan.facts[host].node
+        listed = host.peer.host if host.peer else ""
         is_fine = is_named(node) and taken[node] == 1
         names[host] = node if is_fine or parse_ip(listed) else listed
     return names

@@ -18,7 +18,8 @@ from vacnet.paths import exists
 
 BYTES_MAX = 1 << 28
 _VERSION = r"([0-9]+(?:[.+][0-9]+)*)"
-_DEB, _RPM = b"!<arch>\n", b"\xed\xab\xee\xdb"
+_DEB = b"!<arch>\n"
+_RPM = b"\xed\xab\xee\xdb"
 _AR_HEADER_BYTES = 60
 
 
@@ -61,7 +62,9 @@ def _deb_version(data: bytes) -> str:
     """A deb is an ar archive, whose second member is a tar archive with the file `control`."""
     if not data.startswith(_DEB):
         return ""
-    control, member, archive = "", b"", io.BytesIO(data)
+    control = ""
+    member = b""
+    archive = io.BytesIO(data)
     archive.seek(len(_DEB))
     with suppress(ValueError, KeyError, EOFError, OSError, tarfile.TarError, lzma.LZMAError):
         for _ in range(2):

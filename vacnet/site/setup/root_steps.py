@@ -22,7 +22,8 @@ from vacnet.site.ssh.login import connect
 
 STEP_SECONDS = 180.0
 INSTALL_SECONDS = 1200.0
-GREETING, ENDED = "vacnet root 1", "vacnet ended with "
+GREETING = "vacnet root 1"
+ENDED = "vacnet ended with "
 LINES_MAX = 40
 _STUB = 'PATH=$1:/usr/local/bin:/usr/sbin:/sbin; read -r count; eval "$(dd bs=1 count="$count" 2>/dev/null)"'
 _AS_ROOT = (

@@ -89,10 +89,13 @@ class SshClient(RelayClient):
     ) -> None:
         """`words` is the command to suggest if there is no access; with `may_prompt`, ssh may prompt."""
         super().__init__(host_for(route), route.socket, timeout_seconds)
-        self._route, self._words, self._may_prompt = route, words, may_prompt
+        self._route = route
+        self._words = words
+        self._may_prompt = may_prompt
 
     def _connect(self) -> Connection:
-        route, may_prompt = self._route, self._may_prompt
+        route = self._route
+        may_prompt = self._may_prompt
         command = ssh_command(self._host, with_path("exec vacnet relay"), *(() if may_prompt else BATCH))
         relay = self._relay = _Relay(self._host, command, self._by_hand(), may_prompt=may_prompt)
         self._say(relay, Wanted(route.factory, bool(route.address), route.socket, route.config))

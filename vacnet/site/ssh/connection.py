@@ -38,7 +38,8 @@ LOGIN_LINES_MAX = 1000
 LOGIN_SECONDS = 30.0
 ANSWER_SECONDS = 60.0
 END_SECONDS = 5.0
-SSH_FAILED, NOT_FOUND = 255, 127
+SSH_FAILED = 255
+NOT_FOUND = 127
 ENDING = threading.Event()
 """Set while the threads of an interrupted command end; no connection is made then."""
 _RUNNING: set[subprocess.Popen[bytes]] = set()
@@ -71,7 +72,9 @@ class Connection:
 
         The ssh for a jump host ignores BatchMode, so without `may_prompt` it gets no terminal to prompt on.
         """
-        self.host, self._by_hand, self._may_prompt = host, by_hand, may_prompt
+        self.host = host
+        self._by_hand = by_hand
+        self._may_prompt = may_prompt
         self._open = ExitStack()
         try:
             self._errors = self._open.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 (see close)

@@ -135,7 +135,8 @@ def directories(wanted: dict[str, Any]) -> list[Path]:
 
 def examine(wanted: dict[str, Any]) -> dict[str, Any]:
     """Return what the admin's command needs to know; raise PermissionError if that takes root."""
-    factories, refusal = [], None
+    factories = []
+    refusal = None
     for config in dict.fromkeys(directories(wanted)):
         try:
             (config / MAIN_FILE).stat()
@@ -176,7 +177,8 @@ def say(line: str) -> None:
 
 
 def main() -> None:
-    vacnet, read = sys.argv[1], sys.stdin.buffer
+    vacnet = sys.argv[1]
+    read = sys.stdin.buffer
     wanted = json.loads(read.readline())
     say(GREETING)
     try:

@@ -191,7 +191,8 @@ def _answer(login: Login) -> _Answer:
 
 
 def _checked(answer: _Answer, site: Site, host: Host, *, is_new: bool) -> Found:
-    found, where = answer.found, host.ssh or host.name
+    found = answer.found
+    where = host.ssh or host.name
     link = f"if the settings are elsewhere, link their directory as {far_end.USUAL}-NAME there"
     if found is None and not answer.others:
         text = f"{where} has no settings in {site.config if host.itself else far_end.USUAL}"

@@ -113,7 +113,8 @@ def _with_short_forms(names: Sequence[str]) -> list[SshName]:
 
 
 def look_up(name: str, usual: dict[str, str] | None = None) -> SshName:
-    settings, usual = _settings(name), usual or _settings(ANY_HOST)
+    settings = _settings(name)
+    usual = usual or _settings(ANY_HOST)
     target = settings.get("hostname", name)
     differs = any(settings.get(key) != usual.get(key) for key in _LOGIN)
     return SshName(

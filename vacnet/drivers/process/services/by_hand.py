@@ -61,7 +61,8 @@ def _run(plan: Plan, command: list[str]) -> int | str:
         finally:
             os._exit(127)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the command
-    ended, logs = system_calls.pidfd_open(pid), services.logs
+    ended = system_calls.pidfd_open(pid)
+    logs = services.logs
     while ended not in select.select([ended, *(log.source for log in logs)], [], [])[0]:
         for log in logs:
             log.copy()

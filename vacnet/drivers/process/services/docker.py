@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     from vacnet.drivers.process.services.namespaces import Namespaces
     from vacnet.drivers.process.services.service import Service
 
-_NOTIFY, _ROOTLESSKIT = "notify.sock", "api.sock"
+_NOTIFY = "notify.sock"
+_ROOTLESSKIT = "api.sock"
 _VARIABLES = {
     "HOME": "/run/docker-home",
     "XDG_RUNTIME_DIR": "/run",
@@ -38,7 +39,10 @@ _NO_PORT_DRIVER = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent
 """Newer engines ask rootlesskit who forwards ports. Nobody does: the job shares their network."""
 _PACKET_BYTES_MAX = 4096
 _CGROUPS = "/sys/fs/cgroup"
-_REMOUNT, _BIND, _RECURSIVE, _SLAVE = 0x20, 0x1000, 0x4000, 0x80000
+_REMOUNT = 0x20
+_BIND = 0x1000
+_RECURSIVE = 0x4000
+_SLAVE = 0x80000
 _NEW_MOUNTS = 0x20000
 
 
@@ -105,7 +109,8 @@ def _answer(service: Service, rootlesskit: socket.socket) -> None:
 @contextlib.contextmanager
 def _sandbox(service: Service, plan: DockerPlan) -> Iterator[list[int]]:
     """Yield the name spaces with the mounts and the host name of a sandbox, whose processes have ended."""
-    (question_end, question), (answer, answer_end) = os.pipe(), os.pipe()
+    question_end, question = os.pipe()
+    answer, answer_end = os.pipe()
 
     def enter() -> None:
         os.dup2(question_end, 0)

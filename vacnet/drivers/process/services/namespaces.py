@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 
 IDS = 65536
 """How many users and groups containers have."""
-_NEW_USER, _NEW_NET = 0x10000000, 0x40000000
+_NEW_USER = 0x10000000
+_NEW_NET = 0x40000000
 _NETWORK_SETTINGS = {
     "ipv4/ping_group_range": "0 0",  # the machine's group, as the outer name space calls it
     # Without these, IPv6 works only after a second or two.
@@ -55,7 +56,8 @@ class Namespaces:
             _write_maps(pid, outer_map(uid, first_uid), outer_map(gid, first_gid))
             self.outer = open_namespace(pid, "user")
         with _after(self._create_inner) as pid:
-            self.inner, self.network = open_namespace(pid, "user"), open_namespace(pid, "net")
+            self.inner = open_namespace(pid, "user")
+            self.network = open_namespace(pid, "net")
             maps = (inner_map(own, has_more=bool(docker)) for own in (uid, gid))
             with _after(lambda: self._set_up_inner(pid, *maps)):
                 pass
@@ -124,7 +126,8 @@ def _after(step: Callable[[], None]) -> Iterator[int]:
     Raises:
         OSError: the step failed.
     """
-    (answer, answer_end), (hold, hold_end) = os.pipe(), os.pipe()
+    answer, answer_end = os.pipe()
+    hold, hold_end = os.pipe()
     pid = os.fork()
     if pid == 0:
         try:

@@ -57,7 +57,11 @@ def start(service: Service, program: str, namespaces: Namespaces) -> None:
 # addressed to 127.0.0.1, and a job can send one by binding a socket to the device. A job with Docker could
 # remove a firewall rule, but not a filter on slirp4netns's end of the device.
 
-_LOAD_WORD, _LOAD_HALF, _LOAD_BYTE, _IF_EQUAL, _RETURN = 0x20, 0x28, 0x30, 0x15, 0x06
+_LOAD_WORD = 0x20
+_LOAD_HALF = 0x28
+_LOAD_BYTE = 0x30
+_IF_EQUAL = 0x15
+_RETURN = 0x06
 _FILTER = (
     # Operation, instructions to skip if true and if false, operand.
     (_LOAD_HALF, 0, 0, 12),  # the type of the Ethernet frame

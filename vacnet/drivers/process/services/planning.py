@@ -82,13 +82,15 @@ def _plan_docker(spec: Spec, user: User, sandbox: list[str]) -> DockerPlan:
 
 def services_layer(spec: Spec) -> Layer:
     """Return what the machine's sandbox needs: name servers that it can reach, and a /run for its engine."""
-    layer, target = Layer(), spec.target
+    layer = Layer()
+    target = spec.target
     if target.private_docker:
         run = own_copy(spec.directory, RUN)
         layer = Layer(arguments=["--bind", str(run), str(RUN)], folders=[run])
     if not target.has_private_network or not exists(RESOLV_CONF):
         return layer
-    real, of_host = RESOLV_CONF.resolve(), processes.text(str(RESOLV_CONF))
+    real = RESOLV_CONF.resolve()
+    of_host = processes.text(str(RESOLV_CONF))
     if reachable_resolvers(of_host) == of_host and not target.private_docker:
         return layer
     # A mount on a file goes when the host replaces that file, as resolvers do with theirs below /run.

@@ -21,7 +21,8 @@ _MARKERS = ("MACHINEFEATURES", "VACNET_MACHINE")
 """By these variables the processes of a machine are found if its supervisor is gone."""
 _ROUTINE = ("level=info", "level=warning", "WARNING:", " tapfd=")
 """In lines that dockerd and slirp4netns write at every start."""
-_LAST_LINES, _LAST_CHARACTERS = 2, 300
+_LAST_LINES = 2
+_LAST_CHARACTERS = 300
 
 
 class ServiceError(Exception):
@@ -43,7 +44,8 @@ class Service:
 
     def run(self, arguments: list[str], variables: dict[str, str], enter: Callable[[], None]) -> None:
         """Start a program within the machine's limits. `enter` gives its process the right user."""
-        own, inherited = os.getpid(), self.plan["environment"]
+        own = os.getpid()
+        inherited = self.plan["environment"]
         variables = {name: inherited[name] for name in ("PATH", *_MARKERS)} | variables
         self.pid = child.fork_into(self.plan["cgroups"])
         if self.pid:
@@ -61,7 +63,8 @@ class Service:
 
     def wait_for(self, *handles: int) -> int:
         """Return the first of these file descriptors that has data, and copy the log meanwhile."""
-        ended, poll = system_calls.pidfd_open(self.pid), select.poll()
+        ended = system_calls.pidfd_open(self.pid)
+        poll = select.poll()
         for handle in (*handles, ended, self.log.source):
             poll.register(handle, select.POLLIN)
         try:

@@ -32,7 +32,8 @@ def first_id(uid: int, kind: Kind) -> int:
     Raises:
         UnavailableError: somebody else has one of them, this host does not have them, or the user is gone.
     """
-    name, listed = _name_of(uid), ETC / f"sub{kind}"
+    name = _name_of(uid)
+    listed = ETC / f"sub{kind}"
     ranges = list(_read(listed, 1, 2))
     own = (first for owner, first, count in ranges if owner in {name, str(uid)} and count >= IDS)
     first = next(own, FIRST + uid % BLOCKS * IDS)

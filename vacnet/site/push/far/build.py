@@ -24,7 +24,9 @@ def build(tree: Path, comparison: Comparison, entries: Entries) -> None:
     """Create the folders that differ, in place of any that were built before."""
     for folder in FOLDERS:
         remove(tree / folder)
-    config, wanted, carried = comparison.config, comparison.wanted, comparison.carried
+    config = comparison.config
+    wanted = comparison.wanted
+    carried = comparison.carried
     paths = sorted(one for one in {*wanted, *carried} if one.partition("/")[0] in comparison.folders)
     directories = []
     for path in paths:

@@ -24,7 +24,8 @@ def check_settings(config: Path, tree: Path, folders: Sequence[str]) -> tuple[st
     try:
         problems, warnings = _read(config, staged)
     except (ImportError, AttributeError, TypeError):  # this release has other functions
-        problems, warnings = _run_command(staged), []
+        problems = _run_command(staged)
+        warnings = []
     remove(staged)
     if problems:
         shown = "; ".join(problems[:PROBLEMS_MAX]).replace(str(staged), str(config))
@@ -51,12 +52,15 @@ def _resolve(path: Path, moved: dict[Path, Path]) -> Path:
             (new / one.relative_to(old) for old, new in moved.items() if one.is_relative_to(old)), one
         )
 
-    done, ahead, links = Path(), list(path.parts), 0
+    done = Path()
+    ahead = list(path.parts)
+    links = 0
     while ahead:
         part = ahead.pop(0)
         step = done.parent if part == ".." else done / part
         if links < LINKS_MAX and os.path.islink(actual(step)):  # noqa: PTH114 (it never raises)
-            ahead[:0], links = actual(step).readlink().parts, links + 1
+            ahead[:0] = actual(step).readlink().parts
+            links = links + 1
         else:
             done = step
     return actual(done)

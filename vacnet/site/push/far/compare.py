@@ -57,7 +57,9 @@ class Comparison:
 
     def __init__(self, config: Path, entries: Entries, wanted: Compare) -> None:
         check_tree(wanted.tree)
-        self.config, self._entries, tree = config, entries, wanted.tree
+        self.config = config
+        self._entries = entries
+        tree = wanted.tree
         last = last_push(config)
         self.push: Push | None = last[0] if last else None
         self.history: History | None = last[1] if last else None
@@ -145,7 +147,8 @@ class Comparison:
 
     def _is_edited(self, path: str) -> bool:
         """Before a host's first push, only the host that pushes can tell."""
-        now, pushed = self.now.get(path), self._entries.here(self._last.paths.get(path))
+        now = self.now.get(path)
+        pushed = self._entries.here(self._last.paths.get(path))
         is_new_directory = pushed is None and now is not None and now.kind == "directory"
         was_left_out = now is None and is_empty_settings(path, pushed)
         return self.push is not None and now != pushed and not is_new_directory and not was_left_out

@@ -140,19 +140,22 @@ class FarEnd:
 
     def _judge(self, request: Judge) -> Reply:
         if (last := last_push(self.config)) and last[0].id == request.push_id:
-            (version, *earlier), file = last[1].versions, self.config / CURRENT / HISTORY
+            (version, *earlier) = last[1].versions
+            file = self.config / CURRENT / HISTORY
             history = replace(last[1], versions=(replace(version, has_failed=request.has_failed), *earlier))
             self._write(new := file.with_suffix(".new"), encode(history))
             new.rename(file)
         return Reply()
 
     def _read(self, request: Read) -> Iterator[bytes]:
-        offset, size = request.offset, 0
+        offset = request.offset
+        size = 0
         for digest, path in request.files:
             with (self.config / (path or f"{CURRENT}/{CONTENTS}/{digest}")).open("rb") as file:
                 file.seek(offset)
                 yield (piece := file.read(PIECE_BYTES))
-            offset, size = 0, size + len(piece)
+            offset = 0
+            size = size + len(piece)
             if size >= PIECE_BYTES:
                 return
 

@@ -27,8 +27,12 @@ class Accounts:
         self, kind: str, usual: int, to_name: Callable[[int], str], to_number: Callable[[str], int]
     ) -> None:
         """`usual` is the number whose name is empty."""
-        self._kind, self._usual, self._to_name, self._to_number = kind, usual, to_name, to_number
-        self.name, self.number = cache(self._name), cache(self._number)
+        self._kind = kind
+        self._usual = usual
+        self._to_name = to_name
+        self._to_number = to_number
+        self.name = cache(self._name)
+        self.number = cache(self._number)
 
     def _name(self, number: int) -> str:
         with suppress(KeyError):
@@ -54,7 +58,8 @@ class Entries:
     """Describes the files of one settings directory."""
 
     def __init__(self, config: Path) -> None:
-        self._config, status = config, config.stat()
+        self._config = config
+        status = config.stat()
         group = status.st_gid
         with suppress(KeyError):
             group = pwd.getpwuid(status.st_uid).pw_gid
@@ -71,7 +76,8 @@ class Entries:
 
     def describe(self, path: str, status: os.stat_result) -> Entry:
         """Return the entry of a file for which `can_share` is true."""
-        owner, group = self.users.name(status.st_uid), self.groups.name(status.st_gid)
+        owner = self.users.name(status.st_uid)
+        group = self.groups.name(status.st_gid)
         mode = stat.S_IMODE(status.st_mode)
         if stat.S_ISDIR(status.st_mode):
             return Entry("directory", mode, owner, group)
@@ -94,7 +100,8 @@ class Entries:
 
     def give(self, path: Path, owner: str = "", group: str = "") -> None:
         """Give a file to a user and a group; by default, to the owner of the settings."""
-        status, wanted = path.lstat(), (self.users.number(owner), self.groups.number(group))
+        status = path.lstat()
+        wanted = (self.users.number(owner), self.groups.number(group))
         if (status.st_uid, status.st_gid) != wanted:
             os.chown(path, *wanted, follow_symlinks=False)
 

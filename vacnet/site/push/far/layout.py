@@ -39,7 +39,8 @@ SYNCS_MAX = 100
 @contextmanager
 def locked(config: Path) -> Iterator[None]:
     """Keep other pushes out of a settings directory. The lock ends with the process, however that ends."""
-    directory, end = os.open(config, os.O_RDONLY | os.O_DIRECTORY), time.monotonic() + LOCK_SECONDS
+    directory = os.open(config, os.O_RDONLY | os.O_DIRECTORY)
+    end = time.monotonic() + LOCK_SECONDS
     try:
         while not _try_lock(directory):
             if time.monotonic() > end:

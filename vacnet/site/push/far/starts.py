@@ -18,7 +18,8 @@ PROGRAM = "vacnet.cli.push.start_check"
 
 def check_starts(config: Path, tree: Path, order: Begin, folders: Sequence[str]) -> Starts:
     """Check a tree that replaces `folders`. A check that fails is no error of the push."""
-    new, old = order.wanted.tree.paths, {}
+    new = order.wanted.tree.paths
+    old = {}
     if earlier := order.history.versions[1:]:  # not the files in force: this host may have made the edit
         old = decode((tree / CONTENTS / earlier[0].tree).read_bytes(), Tree).paths
     before = {

@@ -20,7 +20,8 @@ from vacnet.host.shared_files import FOLDERS
 from vacnet.problems import Problem, ProblemError
 from vacnet.site.push.far.layout import PASS_THROUGH, make_directory, sync
 
-_AT_FDCWD, _RENAME_EXCHANGE = -100, 2
+_AT_FDCWD = -100
+_RENAME_EXCHANGE = 2
 _CANNOT_EXCHANGE = {errno.EINVAL, errno.ENOSYS, errno.EXDEV, errno.EOPNOTSUPP}
 
 
