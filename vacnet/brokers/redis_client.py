@@ -2,7 +2,8 @@
 
 A worker that waits takes a new job at once, so no count ever shows it. `WATCH` does: an empty transaction
 then fails. Client tracking tells of it too, and without being asked, but it confuses keys of the same name in
-different databases. So it announces new jobs, and stands in for `WATCH` only where that is forbidden.
+different databases. So it announces new jobs, and stands in for `WATCH` only where that is forbidden, and
+on Dragonfly, whose older versions report a failed transaction in a form that redis-py reads as success.
 
 `WATCH` does not say which key has changed, so a queue with waiting workers needs a connection of its own.
 All other queues of a server share one, and so do those that wait for the end of an outage.
@@ -151,7 +152,10 @@ class RedisClient(Client):
             replies: list[Any] = [0] * len(self._lists)
         else:
             replies = await self._run(*self._watch, *(("LLEN", key) for key in self._lists))
-        was_written = replies[1] is None if self._watch else self._was_list_reported and not self.is_shared
+        if self._watch and not self._join().is_dragonfly:
+            was_written = replies[1] is None
+        else:
+            was_written = self._was_list_reported and not self.is_shared
         self._was_list_reported = False
         return dict(zip(self._lists, map(int, replies[len(self._watch) :]), strict=True)), was_written
 

@@ -21,6 +21,8 @@ Run = Callable[..., Awaitable[list[Any]]]
 """Sends commands together, and returns their replies."""
 PACKED_COMMANDS_MAX = 2048
 """Each poll repeats the commands of the last one, so a connection keeps this many in their encoded form."""
+REPLICA_ROLES = (b"replica", b"slave")
+"""The word depends on the command and on the server."""
 
 MASTER_MOVED = Problem(
     "queue.master-moved",
@@ -112,7 +114,7 @@ class RedisConnection(Connection):
     async def on_connect_check_health(self, check_health: bool = True) -> None:  # noqa: FBT001, FBT002
         await super().on_connect_check_health(check_health)
         hello: object = self.handshake_metadata
-        if self.link.server.sentinels and isinstance(hello, dict) and hello.get(b"role") == b"replica":
+        if self.link.server.sentinels and isinstance(hello, dict) and hello.get(b"role") in REPLICA_ROLES:
             raise UnavailableError(MASTER_MOVED)
 
     def abort(self) -> None:

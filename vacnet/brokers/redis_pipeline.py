@@ -17,7 +17,14 @@ from redis import exceptions
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.brokers.connections import MISTAKES, RECONNECT_SECONDS, Link, TooLargeError, explain
-from vacnet.brokers.redis_connection import Command, RedisConnection, first_error, is_busy, refusal
+from vacnet.brokers.redis_connection import (
+    REPLICA_ROLES,
+    Command,
+    RedisConnection,
+    first_error,
+    is_busy,
+    refusal,
+)
 from vacnet.brokers.redis_sentinel import make_link
 from vacnet.config.queue import Server
 from vacnet.drivers.base import HangSafeReader
@@ -25,6 +32,10 @@ from vacnet.machines.driver import UnavailableError
 
 RETRY_SECONDS = 0.5
 """How often a server that has gone away is tried."""
+_HELLO = ("HELLO", 3)
+"""Repeats the version that redis-py asks for. Without one, Dragonfly goes back to version 2."""
+_IN_SYNC = (b"connected", b"online", b"stable_sync")
+"""The state of a replica that is up to date: Redis's word, and Dragonfly's two."""
 
 _Request = tuple[int, tuple[Command, ...]]
 """The number of a database, and commands for it."""
@@ -49,6 +60,8 @@ class RedisPipeline:
         self._tracks = tracks
         self.generation = 0
         """Goes up whenever the server forgets which keys were read."""
+        self.is_dragonfly = False
+        """As of the last `check_role`."""
         self._make_link = partial(make_link, server, ca_file)
         self._unused_link: Link | None = None
         """That of a failed attempt. Reading the certificates for each retry would be costly."""
@@ -61,7 +74,7 @@ class RedisPipeline:
         self._connected_at = 0.0
         self._has_selected = False
         """Whether the connection has ever left database 0. Proxies and some users have no `SELECT`."""
-        self._refused: set[str] = set()
+        self._refused: set[Command] = set()
         self._sender: asyncio.Task[None] | None = None
         self._recovery: asyncio.Task[None] | None = None
 
@@ -107,15 +120,17 @@ class RedisPipeline:
 
     async def check_role(self) -> bool:
         """Return whether the server is known to be a replica; raises `UnavailableError` for a stale one."""
-        hello = await self._ask_if_allowed("HELLO")  # unlike ROLE, it needs no administrator's rights
-        role = hello.get(b"role") if isinstance(hello, dict) else None
+        reply = await self._ask_if_allowed(_HELLO)  # unlike ROLE, it needs no administrator's rights
+        hello = reply if isinstance(reply, dict) else {}
+        self.is_dragonfly = b"dragonfly_version" in hello
+        role = hello.get(b"role")
         if role == b"master":
             return False
-        if isinstance(hello, dict) and hello.get(b"mode") == b"sentinel":
+        if hello.get(b"mode") == b"sentinel":
             remedy = "begin url with sentinel://, and set master_name"
             raise UnavailableError("queue.is-sentinel", "the server is a Sentinel, which has no jobs", remedy)
-        match await self._ask_if_allowed("ROLE"):
-            case [b"slave" | b"replica", _host, _port, b"connected", *_]:
+        match await self._ask_if_allowed(("ROLE",)):
+            case [b"slave" | b"replica", _host, _port, state, *_] if state in _IN_SYNC:
                 return True
             case [b"slave" | b"replica", *_]:
                 self._connected_at -= RECONNECT_SECONDS  # its name may lead to the new master
@@ -123,12 +138,12 @@ class RedisPipeline:
                 raise UnavailableError(
                     "queue.stale-replica", text, "point url or its host name to the master"
                 )
-        return role == b"replica"
+        return role in REPLICA_ROLES
 
-    async def _ask_if_allowed(self, command: str) -> object:
+    async def _ask_if_allowed(self, command: Command) -> object:
         if command not in self._refused:
             with suppress(exceptions.ResponseError):
-                return (await self.run(0, (command,)))[0]
+                return (await self.run(0, command))[0]
             self._refused.add(command)
         return None
 
