@@ -8,16 +8,17 @@ import pytest
 
 from vacnet.agent.constraints import CONSTRAINTS, Blocked
 from vacnet.api.answers import Condition, WakeResult
-from vacnet.api.conditions import CONDITION_KINDS, CONDITION_OF_RULE, TOPICS, HostCondition
+from vacnet.api.conditions import CONDITION_KINDS, TOPICS, HostCondition
 from vacnet.api.rules import ADVICE, Decision, Reason, Rule
 from vacnet.api.space import FactoryFlag, FactoryState, Unscheduled
+from vacnet.api.vetoes import VETOES
 from vacnet.console import factories, machines, orders, peers, targets
 from vacnet.decide.backoff import WindowState
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.rows import Flags
 from vacnet.machines.lifecycle import State
 from vacnet.outcomes import Kind
-from vacnet.view.reasons import EXPLANATIONS, ISOLATED, VETOES
+from vacnet.view.reasons import EXPLANATIONS
 
 ROOT = Path(__file__).parent.parent
 SOURCES = sorted(
@@ -29,8 +30,8 @@ NAME_FIELDS = {"rule", "here_rule", "state", "flags", "outcome", "health"}
 
 
 def test_every_rule_has_advice_and_one_explanation():
-    assert sorted(ADVICE) == sorted(Rule)
-    assert sorted([*EXPLANATIONS, *VETOES, ISOLATED.rule]) == sorted(Rule)
+    assert sorted(ADVICE) == sorted([*Rule, *VETOES])
+    assert sorted([*EXPLANATIONS, Rule.HOST_ISOLATED]) == sorted(Rule)
 
 
 @pytest.mark.parametrize("rule", Rule)
@@ -48,11 +49,8 @@ def test_constraints_are_tried_in_the_order_of_the_rules():
 
 
 def test_every_condition_has_a_status_and_a_meaning():
-    assert sorted(CONDITION_KINDS) == sorted([*TOPICS, *HostCondition])
-
-
-def test_every_state_of_the_host_has_its_condition():
-    assert sorted(CONDITION_OF_RULE) == sorted([*VETOES, ISOLATED.rule])
+    of_vetoes = [veto.condition_name for veto, kind in VETOES.items() if kind.condition]
+    assert sorted(CONDITION_KINDS) == sorted([*TOPICS, *HostCondition, *of_vetoes])
 
 
 def test_every_flag_on_the_wire_has_a_name():

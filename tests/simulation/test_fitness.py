@@ -12,7 +12,9 @@ from tests.simulation.workers import ASKS, HOUR, QUICK, Run
 from vacnet.agent.events import HostChanged, SettingsChanged
 from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
 from vacnet.api.rules import Rule
+from vacnet.api.vetoes import Veto
 from vacnet.outcomes import Kind
+from vacnet.problems import Problem
 from vacnet.view.why import why_of
 
 pytestmark = pytest.mark.medium
@@ -142,9 +144,13 @@ def test_spare_machines_that_boot_slowly_are_not_stopped_and_get_one_more_a_minu
 
 
 UNFIT = {
-    "the host's check": HostFacts(blocked={Rule.HEALTH_FAILED: {EVERY_TARGET: "fails"}}),
-    "the target's check": HostFacts(blocked={Rule.HEALTH_NOT_HERE: {"t": "no mount"}}),
-    "disk": HostFacts(disk_unusable="read-only"),
+    "the host's check": HostFacts(
+        blocked={Rule.HEALTH_FAILED: {EVERY_TARGET: Problem("test.broken", "fails")}}
+    ),
+    "the target's check": HostFacts(
+        blocked={Rule.HEALTH_NOT_HERE: {"t": Problem("test.broken", "no mount")}}
+    ),
+    "disk": HostFacts(vetoes={Veto.DISK: Problem("test.broken", "read-only")}),
     "drain": HostFacts(draining="repair"),
 }
 

@@ -20,6 +20,7 @@ from vacnet.console.plot.stack import stack_of
 from vacnet.console.plot.svg import plot_svg
 from vacnet.console.simulate import simulate_view
 from vacnet.console.why_answer import answer
+from vacnet.problems import Problem
 from vacnet.simulate.result import build_result, timeline_of_run
 from vacnet.simulate.rules import RULES
 from vacnet.simulate.scenario import read_site
@@ -100,7 +101,9 @@ def test_a_reserve_that_is_cut_off_says_that_it_starts_nothing():
 
 def test_a_target_keeps_its_share_if_only_the_reserve_has_its_engine():
     run = site(WORKER, burst(3, at=600), hosts=1).until(30)
-    run.nodes[0].tell(HostChanged(HostFacts(engines_away={Model.PROCESS: "none here"})))
+    run.nodes[0].tell(
+        HostChanged(HostFacts(engines_away={Model.PROCESS: Problem("test.broken", "none here")}))
+    )
     assert view_of(run.until(60).nodes[0].agent, run.clock.now).targets[0].share == 1
 
 

@@ -11,6 +11,7 @@ from vacnet.agent.events import HoldOrdered, HostChanged, SettingsChanged
 from vacnet.agent.host_facts import HostFacts
 from vacnet.api.rules import Rule
 from vacnet.outcomes import Kind
+from vacnet.problems import Problem
 from vacnet.simulate.payloads import Workload
 
 pytestmark = pytest.mark.medium
@@ -161,10 +162,10 @@ def test_an_edit_replaces_all_spare_machines_by_as_many_as_it_asks_for(count):
 @pytest.mark.parametrize(
     ("facts", "stay"),
     [
-        (HostFacts(blocked={Rule.HEALTH_NOT_HERE: {"ci": "it is day"}}), 0),
-        (HostFacts(blocked={Rule.HEALTH_FAILED: {"": "broken"}}), 0),
+        (HostFacts(blocked={Rule.HEALTH_NOT_HERE: {"ci": Problem("test.broken", "it is day")}}), 0),
+        (HostFacts(blocked={Rule.HEALTH_FAILED: {"": Problem("test.broken", "broken")}}), 0),
         (HostFacts(deadline_at=HOUR), 0),
-        (HostFacts(blocked={Rule.HEALTH_UNCHECKED: {"ci": "not yet"}}), 2),
+        (HostFacts(blocked={Rule.HEALTH_UNCHECKED: {"ci": Problem("test.broken", "not yet")}}), 2),
     ],
     ids=["not now", "broken", "shutdown", "unchecked"],
 )

@@ -11,6 +11,7 @@ from vacnet.agent.events import HostChanged
 from vacnet.agent.turns import Turns
 from vacnet.api.rules import Reason, Rule
 from vacnet.gossip.rows import RowCondition
+from vacnet.problems import Problem
 from vacnet.view.space import view_of
 from vacnet.view.waiting import WaitingJobs
 from vacnet.view.work import failing_targets
@@ -127,6 +128,9 @@ def test_jobs_that_fit_on_a_busy_host_or_one_without_its_engine_are_not_called_t
     run = Run(1, 4, {"t": gpu, "small": (SHARE, "")}, more_hosts="processors = 4\ngpus = 1").until(20)
     host = run.nodes[1]
     if not has_engine:
-        away = {"engines_away": {"process": "x"}, "conditions": (RowCondition("engine", "", 2, 20.0),)}
+        away = {
+            "engines_away": {"process": Problem("test.broken", "x")},
+            "conditions": (RowCondition("engine", "", 2, 20.0),),
+        }
         host.tell(HostChanged(replace(host.agent.host.facts, **away)))
     assert warnings_of(run, 420, since=25) == {}

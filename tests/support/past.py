@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from tests.support.answer_builders import GIB, NOW
 from vacnet.api.answers import Condition, Events, Health, HealthNumbers, History, SpaceHistory
 from vacnet.api.history import EventState, TallyState
-from vacnet.view.reasons import ISOLATED
+from vacnet.view.vetoes import ISOLATED
 
 HOUR = 3600.0
 THIS_HOUR = NOW // HOUR * HOUR
@@ -153,7 +153,7 @@ HEALTHS: dict[str, Health] = {
     "draining": health(("draining", "draining since 11:40: new DIMMs | by ops")),
     "back-off": health(counted=IDLE),
     "partitioned": health(
-        ("isolated", ISOLATED.words),
+        ("isolated", str(ISOLATED)),
         counted=numbers(
             peers_live=0,
             peers_silent=("vac02.example.org", "vac03.example.org"),

@@ -7,7 +7,7 @@ import msgspec
 from tests.support.answer_builders import NOW, VERSION, make_factory, make_machine, make_target, make_view
 from vacnet.api.answers import Machines, Peers, PeerState
 from vacnet.api.space import OutcomeState
-from vacnet.view.reasons import ISOLATED
+from vacnet.view.vetoes import ISOLATED
 
 KINDS = {"o": ("ok", 200), "n": ("nowork", 300), "e": ("error", 500), ".": ("neutral", 200)}
 
@@ -144,7 +144,7 @@ BACK_OFF = space(
 )
 PARTITIONED = space(
     (
-        msgspec.structs.replace(VAC01, flags=("isolated",), note=ISOLATED.words),
+        msgspec.structs.replace(VAC01, flags=("isolated",), note=str(ISOLATED)),
         make_factory("vac02.example.org", heard_seconds=48.0, **SILENT),
         make_factory("vac03.example.org", heard_seconds=47.0, **SILENT),
         make_factory(

@@ -221,7 +221,7 @@ WORDS: Mapping[str, str] = {
     "starved.good": "No target has this warning any more.",
     "minimum.bad": "A target has fewer workers than `min_machines_running`. The event shows the reason.",
     "minimum.good": "No target has this warning any more.",
-    "veto.began": "This host has stopped starting machines because of its load, memory, disk or deadline.",
+    "veto.began": "This host has stopped starting machines because of a condition, such as `overload`.",
     "veto.ended": "The cause of an earlier `veto.began` no longer applies.",
     "idle.bad": "No machines can start on this host, even if jobs are waiting.",
     "idle.good": "Machines can start on this host again.",

@@ -1,7 +1,11 @@
 """Why this factory cannot start a machine of a target now: the first of `CONSTRAINTS` that is not met.
 
 While a constraint is not met, this factory is no candidate for the target, and other factories go first.
-`view/reasons.py` explains each constraint to people.
+`view/reasons.py` explains each constraint to people. A constraint is about one target. What stops all targets
+is a veto (`api/vetoes.py`), and `Rule.HOST_VETO` stands for all of those here.
+
+The admin's orders and the faults come first, then the caps, and room last. So if the first unmet constraint
+is one of `LACKS_ROOM`, the host is sound and allowed to start the target, and it is worth making room.
 """
 
 from __future__ import annotations
@@ -21,6 +25,7 @@ from vacnet.decide import placement, tickets
 from vacnet.decide.host_failures import TRIAL_SECONDS
 from vacnet.decide.placement import Resources
 from vacnet.decide.target_status import Claim
+from vacnet.problems import Problem
 
 
 class StartCheck(msgspec.Struct, frozen=True, dict=True):
@@ -82,12 +87,10 @@ class StartCheck(msgspec.Struct, frozen=True, dict=True):
     @property
     def unreadable_repository(self) -> str:
         """Return a CernVM-FS repository that the target needs, and that failed or has not answered yet."""
-        found = self.host.facts.repositories
-        return (
-            ""
-            if found is None
-            else next((n for n in self.definition.host_repositories if found.get(n) != ""), "")
-        )
+        if (checked := self.host.facts.repositories) is None:
+            return ""
+        needed = self.definition.host_repositories
+        return next((name for name in needed if name not in checked or checked[name]), "")
 
 
 class Blocked(msgspec.Struct, frozen=True):
@@ -95,8 +98,8 @@ class Blocked(msgspec.Struct, frozen=True):
 
     rule: Rule
 
-    def __call__(self, check: StartCheck) -> str:
-        """Return why the target is blocked; empty if it is not."""
+    def __call__(self, check: StartCheck) -> Problem | None:
+        """Return why the target is blocked; None if it is not."""
         return check.host.facts.why_blocked(self.rule, check.target.name)
 
 

@@ -33,13 +33,13 @@ UNFIT = (
     Rule.TARGET_NOT_MADE,
     Rule.LOCAL_SUSPECT,
 )
-PASSING_VETOES = frozenset({Rule.HOST_SETTLING, Rule.HOST_OVERLOAD, Rule.HOST_MEMORY})
+"""The constraints that last until something is repaired or released. `api/vetoes.py` says which vetoes do."""
 
 
 def fitness_of(check: StartCheck) -> Fitness:
     if check.host.settings.overflow_after_seconds:
         return Fitness.UNFIT
-    if not PASSING_VETOES.issuperset(check.host.vetoes) or any(CONSTRAINTS[rule](check) for rule in UNFIT):
+    if check.host.has_lasting_veto or any(CONSTRAINTS[rule](check) for rule in UNFIT):
         return Fitness.UNFIT
     return Fitness.DOUBTED if check.now < check.local.self_check.doubted_until else Fitness.FIT
 

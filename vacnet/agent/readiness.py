@@ -1,5 +1,7 @@
 """This factory itself: what keeps it from starting anything, and the row that it sends about itself.
 
+`api/vetoes.py` declares the vetoes and what follows from each. This module only finds out which are in force.
+
 *Settling*: after its start, or after a stall in which it heard nothing, a factory only listens. It does so
 until it has completed a sync with a live peer, or for 15 s if it hears none. *Isolated*: the factory expects
 others but hears none. It may still start machines, because it cannot know whether it is cut off or the last
@@ -16,6 +18,7 @@ from vacnet.agent.events import AgentSettings
 from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
 from vacnet.agent.members import RULE_VERSION
 from vacnet.api.rules import Rule
+from vacnet.api.vetoes import VETOES, Veto
 from vacnet.gossip.constants import CONFLICT_SECONDS
 from vacnet.gossip.membership import PeerContact
 from vacnet.gossip.rows import FactoryRow, Flags
@@ -38,7 +41,7 @@ class Host(msgspec.Struct):
     contact: PeerContact = PeerContact(0, None)
     conflict: str = ""
     conflict_at: float = -math.inf
-    vetoes: tuple[Rule, ...] = ()
+    vetoes: tuple[Veto, ...] = ()
     """The vetoes in force, most important first."""
     is_isolated: bool = False
     wake_at: float = math.inf
@@ -64,11 +67,21 @@ class Host(msgspec.Struct):
     @property
     def is_conflicted(self) -> bool:
         """Return whether another running factory has the same name."""
-        return Rule.HOST_CONFLICT in self.vetoes
+        return Veto.CONFLICT in self.vetoes
 
     @property
     def is_settling(self) -> bool:
-        return Rule.HOST_SETTLING in self.vetoes
+        return Veto.SETTLING in self.vetoes
+
+    @property
+    def has_lasting_veto(self) -> bool:
+        """Return whether a veto is in force that is not expected to pass within minutes."""
+        return not all(VETOES[veto].is_passing for veto in self.vetoes)
+
+    @property
+    def why_workers_leave(self) -> str:
+        """Return why a veto wants no further job begun here; empty if none does."""
+        return next(filter(None, (VETOES[veto].why_workers_leave for veto in self.vetoes)), "")
 
     @property
     def load(self) -> float:
@@ -85,36 +98,31 @@ class Host(msgspec.Struct):
         return synced_at is not None and synced_at >= self.listening_since
 
     def update(self, contact: PeerContact, now: float) -> None:
-        """Work out again which vetoes are in force."""
+        """Work out again which vetoes are in force: the daemon's, and those that the agent raises."""
         self.contact = contact
         self.wake_at = math.inf
         facts = self.facts
-        blocks = {
-            Rule.HOST_DRAINING: facts.draining,
-            Rule.HOST_SETTINGS: facts.settings_bad,
-            Rule.HOST_CONFLICT: self._is_before(self.conflict_at + CONFLICT_SECONDS, now),
-            # While the host is draining, the deadline is that of the drain.
-            Rule.HOST_DEADLINE: facts.deadline_at is not None
-            and now >= facts.deadline_at
-            and not facts.draining,
-            Rule.HOST_CRASHES: facts.crashes,
-            Rule.HOST_HEALTH: facts.why_blocked(Rule.HEALTH_FAILED, EVERY_TARGET),
-            Rule.HOST_SETTLING: self._must_settle(contact, now),
+        is_past_deadline = facts.deadline_at is not None and now >= facts.deadline_at
+        raised = {
+            Veto.DRAINING: bool(facts.draining),
+            Veto.CONFLICT: self._is_before(self.conflict_at + CONFLICT_SECONDS, now),
+            Veto.DEADLINE: is_past_deadline and not facts.draining,  # otherwise it is that of the drain
+            Veto.HEALTH: bool(facts.why_blocked(Rule.HEALTH_FAILED, EVERY_TARGET)),
+            Veto.SETTLING: self._must_settle(contact, now),
             **self._shortages(),
         }
-        self.vetoes = tuple(veto for veto, is_blocked in blocks.items() if is_blocked)
+        self.vetoes = tuple(veto for veto in VETOES if raised.get(veto) or veto in facts.vetoes)
         self.is_isolated = contact.missing and not self.is_settling
 
-    def _shortages(self) -> dict[Rule, object]:
+    def _shortages(self) -> dict[Veto, bool]:
+        """Compare the measurements with their limits, which are `MARGIN` stricter while a veto lasts."""
         facts = self.facts
-        settings = self.settings
+        memory_min = round(self.settings.memory_free_bytes_min * (1 + self._margin(Veto.MEMORY)))
+        disk_min = round(self.settings.disk_free_bytes_min * (1 + self._margin(Veto.DISK)))
         return {
-            Rule.HOST_OVERLOAD: self.load > self.load_limit * (1 - self._margin(Rule.HOST_OVERLOAD)),
-            Rule.HOST_MEMORY: facts.memory_free_bytes
-            < round(settings.memory_free_bytes_min * (1 + self._margin(Rule.HOST_MEMORY))),
-            Rule.HOST_DISK: facts.disk_unusable
-            or facts.disk_free_bytes
-            < round(settings.disk_free_bytes_min * (1 + self._margin(Rule.HOST_DISK))),
+            Veto.OVERLOAD: self.load > self.load_limit * (1 - self._margin(Veto.OVERLOAD)),
+            Veto.MEMORY: facts.memory_free_bytes < memory_min,
+            Veto.DISK: facts.disk_free_bytes < disk_min,
         }
 
     def set_facts(self, facts: HostFacts) -> bool:
@@ -131,7 +139,7 @@ class Host(msgspec.Struct):
         )
         return facts != before and facts == measured and shortages == self._shortages()
 
-    def _margin(self, veto: Rule) -> float:
+    def _margin(self, veto: Veto) -> float:
         return MARGIN if veto in self.vetoes else 0.0
 
     def _is_before(self, end: float, now: float) -> bool:
@@ -153,7 +161,7 @@ class Host(msgspec.Struct):
         flags |= Flags.ISOLATED if self.is_isolated else Flags.NONE
         flags |= Flags.TROUBLE if self.facts.trouble else Flags.NONE
         for veto in self.vetoes:
-            flags |= _FLAGS.get(veto, Flags.NONE)
+            flags |= VETOES[veto].flag
         return flags
 
     def row(self, instance: bytes, processors_free: int, *, suspect: bool = False) -> FactoryRow:
@@ -191,7 +199,7 @@ class Host(msgspec.Struct):
         admin's own reasons: never the text of an error. It has no measurements: each change is sent to all.
         """
         facts = self.facts
-        notes = [facts.draining, *(_NOTES.get(veto, "") for veto in self.vetoes)]
+        notes = [facts.draining, *(VETOES[veto].note for veto in self.vetoes)]
         notes += [_NOT_NOW] if facts.why_blocked(Rule.HEALTH_NOT_HERE, EVERY_TARGET) else []
         notes += [_TROUBLE] if facts.trouble else []
         notes += [_SUSPECT] if suspect else []
@@ -199,21 +207,6 @@ class Host(msgspec.Struct):
         return "; ".join(filter(None, notes))
 
 
-_FLAGS = {
-    Rule.HOST_DRAINING: Flags.DRAINING,
-    Rule.HOST_SETTLING: Flags.SETTLING,
-    Rule.HOST_CONFLICT: Flags.CONFLICT,
-}
-_NOTES = {
-    Rule.HOST_SETTINGS: "its settings have an error",
-    Rule.HOST_CONFLICT: "another running factory has its name",
-    Rule.HOST_DEADLINE: "its shutdown_time has passed",
-    Rule.HOST_CRASHES: "it keeps crashing",
-    Rule.HOST_HEALTH: "its health_command fails",
-    Rule.HOST_OVERLOAD: "its load is too high (overload_per_processor)",
-    Rule.HOST_MEMORY: "too little memory is free (memory_free_min)",
-    Rule.HOST_DISK: "its disk is nearly full or cannot be written (disk_free_min)",
-}
 _NOT_NOW = "its health_command lets nothing start for now"
 _TROUBLE = "trouble with its record, stuck machines or crashes: run `vacnet health` there"
 _SUSPECT = "a target's machines fail or find no work only on this host"

@@ -170,8 +170,7 @@ class Spares(msgspec.Struct):
     def _is_wanted_here(self, target: ScheduledTarget) -> bool:
         """Return False if this host should begin no job of the target, or keeps room for a larger machine."""
         check = StartCheck(target, self.capacity, self.now)
-        facts = self.capacity.host.facts
-        if facts.draining or any(CONSTRAINTS[rule](check) for rule in NOT_WANTED):
+        if check.host.why_workers_leave or any(CONSTRAINTS[rule](check) for rule in NOT_WANTED):
             return False
         has_time = placement.has_time(target.definition, self.capacity.whole(), self.now)
         return not target.demand.spare or (has_time and not self._keeps_room(target))

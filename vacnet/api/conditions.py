@@ -1,6 +1,7 @@
 """The conditions that a factory reports to `vacnet health` and in its metrics, and what each means.
 
-The names are promised. Structs hold them as text, because a newer factory may report others.
+The names are promised. Structs hold them as text, because a newer factory may report others. The
+conditions of vetoes are declared in `vetoes.py`.
 """
 
 from __future__ import annotations
@@ -8,20 +9,10 @@ from __future__ import annotations
 import enum
 from collections.abc import Mapping
 
-import msgspec
-
-from vacnet.api.rules import Rule
+from vacnet.api.status import ConditionKind, Status
+from vacnet.api.vetoes import VETOES
 from vacnet.problems import Problem
 from vacnet.quantities import count_in_words, duration_in_words, plural, size
-
-
-class Status(enum.IntEnum):
-    """The status of a check; its number is the exit code of `vacnet health`."""
-
-    OK = 0
-    WARNING = 1
-    CRITICAL = 2
-    UNKNOWN = 3
 
 
 class Topic(enum.StrEnum):
@@ -73,14 +64,7 @@ class HostCondition(enum.StrEnum):
 
     RESTRICTED = "restricted"
     RECORD = "record"
-    CONFLICT = "conflict"
     ISOLATED = "isolated"
-    DRAINING = "draining"
-    DEADLINE = "deadline"
-    SETTLING = "settling"
-    OVERLOAD = "overload"
-    MEMORY = "memory"
-    DISK = "disk"
     ENGINE = "engine"
     BLACK_HOLE = "black-hole"
     NOT_MADE = "not-made"
@@ -134,22 +118,9 @@ TOPICS = tuple(topic for topic in Topic if topic is not Topic.RESTART)
 """The topics that are conditions."""
 OWN_FIELDS = (HostCondition.RESTRICTED, HostCondition.RECORD)
 """Conditions that have fields of their own in the answer of `/v1/health`."""
-CONDITIONS = (*TOPICS, *(condition for condition in HostCondition if condition not in OWN_FIELDS))
+_OF_VETOES = {veto.condition_name: kind.condition for veto, kind in VETOES.items() if kind.condition}
+CONDITIONS = (*TOPICS, *_OF_VETOES, *(one for one in HostCondition if one not in OWN_FIELDS))
 """All that the list of conditions in that answer may have."""
-
-CONDITION_OF_RULE: Mapping[str, HostCondition | None] = {
-    Rule.HOST_DRAINING: HostCondition.DRAINING,
-    Rule.HOST_SETTINGS: None,  # reported as `restricted`
-    Rule.HOST_CONFLICT: HostCondition.CONFLICT,
-    Rule.HOST_DEADLINE: HostCondition.DEADLINE,
-    Rule.HOST_CRASHES: None,  # reported as a topic, also after the veto has ended
-    Rule.HOST_HEALTH: None,  # likewise
-    Rule.HOST_SETTLING: HostCondition.SETTLING,
-    Rule.HOST_OVERLOAD: HostCondition.OVERLOAD,
-    Rule.HOST_MEMORY: HostCondition.MEMORY,
-    Rule.HOST_DISK: HostCondition.DISK,
-    Rule.HOST_ISOLATED: HostCondition.ISOLATED,
-}
 
 # --- the numbers that meanings quote -----------------------------------------------------------------------
 
@@ -207,50 +178,15 @@ FAILURES_MIN = 5
 """Failures in a row that cause a warning. A few may be an admin who killed the factory."""
 
 
-class ConditionKind(msgspec.Struct, frozen=True):
-    """A condition that a factory can report, and how bad it is by default; `--level` changes that."""
-
-    status: Status
-    meaning: str
-
-
-CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
+CONDITION_KINDS: Mapping[str, ConditionKind] = {
     HostCondition.RESTRICTED: ConditionKind(
         Status.CRITICAL, "the factory started with invalid settings or no key, so no machines will start"
     ),
     HostCondition.RECORD: ConditionKind(
         Status.CRITICAL, "the factory's record (`vacnet.db`) cannot be written, so no machines will start"
     ),
-    HostCondition.CONFLICT: ConditionKind(
-        Status.CRITICAL, "another running factory has the same name, so no machines will start"
-    ),
+    **_OF_VETOES,
     HostCondition.ISOLATED: ConditionKind(Status.WARNING, "no contact with other factories; working alone"),
-    HostCondition.DRAINING: ConditionKind(
-        Status.WARNING, "the factory is draining because of `vacnet drain`, the settings or a downtime"
-    ),
-    HostCondition.DEADLINE: ConditionKind(
-        Status.WARNING, "`shutdown_time` has passed, so no machines will start"
-    ),
-    HostCondition.SETTLING: ConditionKind(
-        Status.OK,
-        (
-            "the factory has just started or recovered from a stall; it is listening to other factories "
-            "before starting machines"
-        ),
-    ),
-    HostCondition.OVERLOAD: ConditionKind(
-        Status.WARNING, "the load per processor is above `overload_per_processor`, so no machines will start"
-    ),
-    HostCondition.MEMORY: ConditionKind(
-        Status.WARNING, "free memory is below `memory_free_min`, so no machines will start"
-    ),
-    HostCondition.DISK: ConditionKind(
-        Status.WARNING,
-        (
-            "free disk space is below `disk_free_min`, or the disk is nearly out of inodes, so no "
-            "machines will start"
-        ),
-    ),
     HostCondition.ENGINE: ConditionKind(
         Status.WARNING, "an engine that targets need, such as Docker, is missing or not responding"
     ),

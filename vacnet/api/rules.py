@@ -2,6 +2,7 @@
 
 The names are promised. Structs hold them as text, because stored decisions and newer factories may have
 names that this release does not know. `agent/` applies the rules, and `view/reasons.py` explains each case.
+The rules that stop all targets on a host are declared in `vetoes.py`.
 """
 
 from __future__ import annotations
@@ -11,23 +12,14 @@ from collections.abc import Mapping
 
 import msgspec
 
+from vacnet.api.vetoes import VETOES
 from vacnet.decide.shares import Choice
 
 
 class Rule(enum.StrEnum):
     """Why a target was or was not chosen."""
 
-    # The state of the host. All but the last are vetoes, which stop every target.
-    HOST_DRAINING = "host.draining"
-    HOST_SETTINGS = "host.settings"
-    HOST_CONFLICT = "host.conflict"
-    HOST_DEADLINE = "host.deadline"
-    HOST_CRASHES = "host.crashes"
-    HOST_HEALTH = "host.health"
-    HOST_SETTLING = "host.settling"
-    HOST_OVERLOAD = "host.overload"
-    HOST_MEMORY = "host.memory"
-    HOST_DISK = "host.disk"
+    # Shown together with the vetoes, but stops nothing.
     HOST_ISOLATED = "host.isolated"
 
     # Constraints: the target cannot start on this host.
@@ -154,28 +146,8 @@ _ANY_SECOND = "a machine may start any second"
 _ABOUT_TO = "a machine is about to start"
 _SEE_LOGS = "`vacnet events --target {target}` lists recent machines, and `vacnet logs ID` shows their output"
 
-ADVICE: Mapping[Rule, Advice] = {
-    Rule.HOST_DRAINING: Advice(
-        NO_START, "unless this is a downtime, run `vacnet undrain` or remove `draining = true` from [factory]"
-    ),
-    Rule.HOST_SETTINGS: Advice(NO_START, "run `vacnet config check`"),
-    Rule.HOST_CONFLICT: Advice(NO_START),
-    Rule.HOST_DEADLINE: Advice(NO_START),
-    Rule.HOST_CRASHES: Advice(NO_START, "fix the cause, then run `systemctl restart vacnet`"),
-    Rule.HOST_HEALTH: Advice(NO_START),
-    Rule.HOST_SETTLING: Advice("machines start when this factory has heard from the other factories"),
-    Rule.HOST_OVERLOAD: Advice(
-        NO_START,
-        "wait for the load to drop (hung disks raise the load), or raise overload_per_processor in [factory]",
-    ),
-    Rule.HOST_MEMORY: Advice(
-        NO_START, "find out what is using the memory, or lower memory_free_min in [factory]"
-    ),
-    Rule.HOST_DISK: Advice(
-        NO_START,
-        "on the disk of state_directory (usually /var/lib/vacnet), delete files that are not vacnet's or "
-        "stop a machine that fills it; or enlarge the disk, or lower disk_free_min",
-    ),
+ADVICE: Mapping[str, Advice] = {
+    **{veto: Advice(kind.verdict or NO_START, kind.remedy) for veto, kind in VETOES.items()},
     Rule.HOST_ISOLATED: Advice(_SOON),
     Rule.TARGET_BUG: Advice(NO_START, "please report it, with the traceback from `journalctl -u vacnet`"),
     Rule.SHARE_NONE: Advice(NO_START),
@@ -256,4 +228,4 @@ ADVICE: Mapping[Rule, Advice] = {
 
 def advice_for(rule: str) -> Advice:
     """Return the advice for a rule, also for one of a newer release."""
-    return next((advice for known, advice in ADVICE.items() if known == rule), Advice(NO_START))
+    return ADVICE.get(rule, Advice(NO_START))

@@ -24,8 +24,8 @@ from vacnet.api.conditions import (
     DISK_FREE_PERCENT_WARNING,
     Measure,
     SpaceCondition,
-    Status,
 )
+from vacnet.api.status import Status
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.output import client_for, print_json
 from vacnet.command_errors import UsageError

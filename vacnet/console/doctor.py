@@ -8,7 +8,7 @@ from typing import Literal
 import msgspec
 
 from vacnet import quantities
-from vacnet.api.conditions import Status
+from vacnet.api.status import Status
 from vacnet.console import model
 from vacnet.console.health import Finding
 from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell

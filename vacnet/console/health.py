@@ -23,11 +23,11 @@ from vacnet.api.conditions import (
     START_OR_REMOVE,
     HostCondition,
     Measure,
-    Status,
     datagrams_dropped,
     disk_low,
     percent_free,
 )
+from vacnet.api.status import Status
 from vacnet.console import model
 from vacnet.problems import Problem
 

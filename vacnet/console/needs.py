@@ -10,8 +10,10 @@ import msgspec
 
 from vacnet import quantities
 from vacnet.api.answers import SpaceState
-from vacnet.api.conditions import HostCondition, Measure, Status, Topic, general_meaning
+from vacnet.api.conditions import Measure, Topic, general_meaning
 from vacnet.api.space import FactoryFlag, FactoryState, TargetState, Trouble
+from vacnet.api.status import Status
+from vacnet.api.vetoes import Veto
 from vacnet.console import model
 from vacnet.console.host_names import as_ranges, natural_key, short_name
 from vacnet.console.host_status import status_of, status_rank
@@ -135,12 +137,12 @@ def why_unreported(state: SpaceState) -> Problem:
 
 def _shown(state: SpaceState) -> Iterator[Trouble]:
     """Yield the troubles that need a line: a drain has the host's own, and a full disk needs only one."""
-    full = {one.factories for one in state.troubles or () if one.name == HostCondition.DISK}
+    full = {one.factories for one in state.troubles or () if one.name == Veto.DISK.condition_name}
     low = {one.factories: one.status for one in state.troubles or () if one.name == Measure.DISK_FREE}
     for one in state.troubles or ():
-        if one.name == HostCondition.DISK:
+        if one.name == Veto.DISK.condition_name:
             yield msgspec.structs.replace(one, status=low.get(one.factories, one.status))
-        elif one.name != HostCondition.DRAINING and (
+        elif one.name != Veto.DRAINING.condition_name and (
             one.name != Measure.DISK_FREE or one.factories not in full
         ):
             yield one

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from vacnet.api.answers import SpaceState
-from vacnet.api.conditions import START_OR_REMOVE, HostCondition, Measure, SpaceCondition, Status
+from vacnet.api.conditions import START_OR_REMOVE, Measure, SpaceCondition
 from vacnet.api.processors import processors_of
 from vacnet.api.space import Trouble
+from vacnet.api.status import Status
+from vacnet.api.vetoes import Veto
 from vacnet.console import model
 from vacnet.console.health import Assessment, Finding, Thresholds
 from vacnet.console.host_names import as_ranges, common_domain, short_name
@@ -52,7 +54,7 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
 def _finding(trouble: Trouble, now: float, domain: str, thresholds: Thresholds) -> Finding:
     default = Status.CRITICAL if trouble.status == Status.CRITICAL.name else Status.WARNING
     where = _hosts(trouble.factories, domain)
-    if trouble.name != HostCondition.DRAINING:  # its own words say since when
+    if trouble.name != Veto.DRAINING.condition_name:  # its own words say since when
         where += f" {model.since(now - trouble.seconds, now)}"
     status = thresholds.severities.get(trouble.name, default)
     return Finding(status, trouble.name, trouble.problems[0].about(where), trouble.factories)

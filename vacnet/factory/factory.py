@@ -142,7 +142,7 @@ class Factory:
         self._targets = TargetCatalog(lambda: self.settings, self._pipes, self._warnings)
         self._drivers = Drivers(lambda: self.settings, record.owner, self._fetcher, self.notify)
         self._host = HostMonitor(
-            state,
+            lambda: self.settings,
             self._drivers.by_model(),
             lambda: self._targets.models() | self._manager.models(),
             lambda facts: self._feed(HostChanged(facts)),
@@ -190,7 +190,7 @@ class Factory:
             clock=HostClock(),
             on_step=on_step,
             is_model_used=lambda models: not models.isdisjoint(self._targets.models()),
-            is_disk_low=lambda: self._host.is_disk_low(self.settings.factory.disk_free_bytes_min),
+            is_disk_low=self._host.is_disk_low,
             repositories=self._repositories,
             prologs=self._commands.prologs,
             epilogs=self._commands.epilogs,

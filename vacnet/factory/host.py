@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
 from vacnet.agent.readiness import MARGIN
 from vacnet.api.rules import Rule
+from vacnet.api.vetoes import Veto
 from vacnet.config.model import Model
 from vacnet.config.site import Settings
 from vacnet.decide.versions import Version
@@ -40,7 +41,7 @@ CLOCK_SECONDS = 5.0
 CLOCK_STEP_SECONDS = 1.0
 """A smaller difference means that the clock is being slewed, not set."""
 
-QUOTA_UNKNOWN = "the cloud has not yet reported the project's quota"
+QUOTA_UNKNOWN = Problem("quota.unknown", "the cloud has not yet reported the project's quota")
 NO_INODES = Problem(
     "disk.no-inodes",
     "less than 1% of the inodes on the state directory's disk are free",
@@ -91,18 +92,22 @@ class HostMonitor:
 
     def __init__(
         self,
-        state_directory: Path,
+        settings: Callable[[], Settings],
         drivers: Mapping[Model, Driver],
         models: Callable[[], Collection[Model]],
         report: Callable[[HostFacts], None],
     ) -> None:
         """Call `report` with new facts. Only the engines of `models()`, which targets use, are probed."""
-        self._state_directory = state_directory
+        self._settings = settings
         self._drivers = drivers
         self._models = models
         self._report = report
         self._is_project = False
         self.facts = HostFacts(repositories=MappingProxyType({}))
+
+    def set_veto(self, veto: Veto, problem: Problem | None) -> None:
+        """Stop all targets because of a problem, or with None, cease to."""
+        self._update(vetoes=self._vetoes_with({veto: problem}))
 
     def set_holds(self, holds: Mapping[str, str]) -> None:
         """Set the targets that are held on this host, each with the reason."""
@@ -110,12 +115,12 @@ class HostMonitor:
 
     def set_repositories(self, found: Mapping[str, Problem | None]) -> None:
         """Set the CernVM-FS repositories that were checked, each with its problem."""
-        self._update(repositories=_as_text(found))
+        self._update(repositories=MappingProxyType(dict(found)))
 
     def set_blocked(self, by_rule: Mapping[Rule, Mapping[str, Problem | None]]) -> None:
         """Set the targets that were checked for some constraints, each with the problem that blocks it."""
-        texts = {rule: _as_text(found) for rule, found in by_rule.items()}
-        self._update(blocked=MappingProxyType({**self.facts.blocked, **texts}))
+        copies = {rule: MappingProxyType(dict(found)) for rule, found in by_rule.items()}
+        self._update(blocked=MappingProxyType({**self.facts.blocked, **copies}))
 
     def set_offer(self, offer: Offer) -> None:
         """Set what the factory's project has room for. This host's load and repositories no longer count."""
@@ -131,13 +136,9 @@ class HostMonitor:
             repositories=None,
         )
 
-    def set_crashes(self, problem: Problem | None) -> None:
-        """Set why the host starts no machines after its last crash."""
-        self._update(crashes=str(problem or ""))
-
     def set_trouble(self, problem: Problem | None) -> None:
         """Set what is wrong with this host."""
-        self._update(trouble=str(problem or ""))
+        self._update(trouble=problem)
 
     def set_conditions(self, conditions: tuple[RowCondition, ...]) -> None:
         """Set what other hosts should show about this one."""
@@ -155,20 +156,22 @@ class HostMonitor:
         """Set the targets of which a command wants to see a worker run."""
         self._update(trials=targets)
 
-    def set_limits(self, draining: str, deadline_at: float | None, settings_bad: str) -> None:
+    def set_limits(self, draining: str, deadline_at: float | None, restricted: Problem | None) -> None:
         """Set what prevents this host from starting machines.
 
         Args:
             draining: why the host is drained, or an empty string.
             deadline_at: when all machines must have ended, in seconds of CLOCK_BOOTTIME, or None.
-            settings_bad: any other reason to start no machines, or an empty string.
+            restricted: what is wrong with the settings or the keys, or None.
         """
-        self._update(draining=draining, deadline_at=deadline_at, settings_bad=settings_bad)
+        vetoes = self._vetoes_with({Veto.SETTINGS: restricted})
+        self._update(draining=draining, deadline_at=deadline_at, vetoes=vetoes)
 
-    def is_disk_low(self, least: int) -> bool:
-        """Return whether less than the `least` bytes that a start needs are free, or soon will be."""
-        free, unusable = _check_disk(self._state_directory, was_unusable=True)
-        return free < least * (1 + 2 * MARGIN) or bool(unusable)
+    def is_disk_low(self) -> bool:
+        """Return whether the disk has less room than a start needs, or soon will have."""
+        settings = self._settings()
+        free, unusable = _check_disk(Path(settings.state_directory), was_unusable=True)
+        return free < settings.factory.disk_free_bytes_min * (1 + 2 * MARGIN) or bool(unusable)
 
     async def run(self, excess_in: Callable[[float], Awaitable[float]]) -> None:
         """Measure the host and probe its engines, for ever. `excess_in` returns the excess in a load."""
@@ -201,9 +204,10 @@ class HostMonitor:
         return 0.0 if self._is_project else os.getloadavg()[0]
 
     def _measure(self, load: float, load_excess: float) -> None:
-        disk_free_bytes, problem = _check_disk(
-            self._state_directory, was_unusable=bool(self.facts.disk_unusable)
-        )
+        state_directory = Path(self._settings().state_directory)
+        disk_free_bytes, unusable = _check_disk(state_directory, was_unusable=Veto.DISK in self.facts.vetoes)
+        # These checks run in the event loop, first before any machine starts. None may block or raise.
+        checked = {Veto.DISK: unusable}
         self.facts = replace(
             self.facts,
             load=load,
@@ -211,7 +215,7 @@ class HostMonitor:
             processors=os.cpu_count() or 0,
             memory_free_bytes=psutil.virtual_memory().available,
             disk_free_bytes=disk_free_bytes,
-            disk_unusable=str(problem or ""),
+            vetoes=self._vetoes_with(checked),
         )
         self._report(self.facts)
 
@@ -220,8 +224,13 @@ class HostMonitor:
         used = {model: self._drivers[model] for model in sorted(self._models())}
         drivers = list(dict.fromkeys(used.values()))
         found = dict(zip(drivers, await asyncio.gather(*map(_probe, drivers)), strict=True))
-        away = {model: str(found[driver]) for model, driver in used.items() if found[driver]}
+        away = {model: found[driver] for model, driver in used.items() if found[driver]}
         self._update(engines_away=MappingProxyType(away))
+
+    def _vetoes_with(self, checked: Mapping[Veto, Problem | None]) -> Mapping[Veto, Problem]:
+        """Return the daemon's vetoes after some were checked again."""
+        merged = {**self.facts.vetoes, **checked}
+        return MappingProxyType({veto: problem for veto, problem in merged.items() if problem})
 
     def _update(self, **changes: object) -> None:
         facts = replace(self.facts, **changes)
@@ -230,11 +239,7 @@ class HostMonitor:
             self._report(facts)
 
 
-def _as_text(found: Mapping[str, Problem | None]) -> Mapping[str, str]:
-    return MappingProxyType({name: str(problem or "") for name, problem in found.items()})
-
-
-async def _probe(driver: Driver) -> Problem | str | None:
+async def _probe(driver: Driver) -> Problem | None:
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
             return await driver.probe()

@@ -9,6 +9,7 @@ from vacnet.factory.control.orders import AdminOrders
 from vacnet.factory.host import HostMonitor, boot_seconds
 from vacnet.host.settings import NO_KEY
 from vacnet.machines.manager import MachineManager
+from vacnet.problems import Problem
 
 
 class Restrictions:
@@ -27,7 +28,8 @@ class Restrictions:
         manager.lower_deadline(math.inf if at is None else at)
         manager.end_all(orders.reason_to_stop_all())
         host.set_holds(orders.holds.summaries())
-        host.set_limits(orders.draining(), at, self.reason())
+        reason = self.reason()
+        host.set_limits(orders.draining(), at, Problem("settings.restricted", reason) if reason else None)
 
 
 def deadline_at(orders: AdminOrders) -> float | None:

@@ -12,8 +12,6 @@ from msgspec.structs import replace
 
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, Blocked, StartCheck
-from vacnet.agent.host_facts import EVERY_TARGET
-from vacnet.agent.readiness import MARGIN, Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Decision, Reason, Rule
 from vacnet.config.model import Target
@@ -23,9 +21,11 @@ from vacnet.decide.placement import GB, Resources
 from vacnet.decide.target_status import Claim, TargetStatus
 from vacnet.decide.tickets import claimed_machines, processors_left
 from vacnet.gossip.rows import Hold
+from vacnet.problems import Problem
 from vacnet.quantities import duration, plural, size
 from vacnet.view.drift import how_to_catch_up
 from vacnet.view.reserve import explain_reserve
+from vacnet.view.vetoes import explain_vetoes, problem_of
 
 
 def explain_decision(scheduler: Scheduler, decision: Decision) -> Decision:
@@ -41,79 +41,7 @@ def explain_target(scheduler: Scheduler, target: ScheduledTarget, now: float) ->
         return None
     explain = EXPLANATIONS[Rule(reason.rule)]
     words = explain if isinstance(explain, str) else explain(StartCheck(target, scheduler.capacity, now))
-    return replace(reason, words=words)
-
-
-ISOLATED = Reason(
-    "",
-    Rule.HOST_ISOLATED,
-    "isolated: no contact with other factories, working alone; run `vacnet peers check`",
-)
-"""Shown together with the vetoes, but stops nothing."""
-ISOLATED_IN_RESERVE = Reason(
-    "",
-    Rule.HOST_ISOLATED,
-    "isolated: no contact with other factories, so the reserve is not used; run `vacnet peers check`",
-)
-
-
-def host_conditions(host: Host) -> tuple[Reason, ...]:
-    """Return what an admin should know about this host: its vetoes, and whether it is isolated."""
-    isolated = ISOLATED_IN_RESERVE if host.settings.overflow_after_seconds else ISOLATED
-    return (*explain_vetoes(host), isolated) if host.is_isolated else explain_vetoes(host)
-
-
-def explain_vetoes(host: Host) -> tuple[Reason, ...]:
-    return tuple(Reason("", veto, VETOES[veto](host)) for veto in host.vetoes)
-
-
-def _overload(host: Host) -> str:
-    load = host.load
-    limit = host.load_limit
-    excess = round(host.facts.load_excess, 1)
-    shown = f"{load:.1f} (not counting {excess} from extra threads of machines)" if excess else f"{load:.1f}"
-    setting = f"overload_per_processor = {host.settings.overload_per_processor:g} in [factory]"
-    if load > limit:
-        return f"the load of {shown} exceeds the limit of {limit:.1f} ({setting})"
-    return (
-        f"the load is {shown}, back below the limit of {limit:.1f}, but no machines will start until "
-        f"it falls to {limit * (1 - MARGIN):.1f} ({setting})"
-    )
-
-
-def _shortage(what: str, free: int, least: int) -> str:
-    setting = f"{what}_free_min in [factory]"
-    if free < least:
-        return f"only {size(free)} of {what} is free, but {setting} is {size(least)}"
-    wanted = f"{size(round(least * (1 + MARGIN)))} is free, {MARGIN:.0%} more than {setting}"
-    return f"{size(free)} of {what} is free, but no machines will start until {wanted}"
-
-
-def _settling(host: Host) -> str:
-    if host.contact.live:
-        return "settling: waiting for a full sync with a live peer"
-    return "settling: waiting to hear from another factory"
-
-
-VETOES: Mapping[Rule, Callable[[Host], str]] = {
-    Rule.HOST_DRAINING: lambda host: host.facts.draining,
-    Rule.HOST_SETTINGS: lambda host: host.facts.settings_bad,
-    Rule.HOST_CONFLICT: lambda host: host.conflict,
-    Rule.HOST_DEADLINE: lambda _: (
-        "the host's deadline has passed; change or remove shutdown_time in [factory]"
-    ),
-    Rule.HOST_CRASHES: lambda host: host.facts.crashes,
-    Rule.HOST_HEALTH: lambda host: host.facts.why_blocked(Rule.HEALTH_FAILED, EVERY_TARGET),
-    Rule.HOST_SETTLING: _settling,
-    Rule.HOST_OVERLOAD: _overload,
-    Rule.HOST_MEMORY: lambda host: _shortage(
-        "memory", host.facts.memory_free_bytes, host.settings.memory_free_bytes_min
-    ),
-    Rule.HOST_DISK: lambda host: (
-        host.facts.disk_unusable
-        or _shortage("disk", host.facts.disk_free_bytes, host.settings.disk_free_bytes_min)
-    ),
-}
+    return replace(reason, words=str(words or ""))
 
 
 def why_no_share(target: ScheduledTarget) -> str:
@@ -179,11 +107,10 @@ def _until(check: StartCheck, at: float | None) -> str:
     return duration(max(0.0, (at or 0.0) - check.now))
 
 
-def _repository(check: StartCheck) -> str:
+def _repository(check: StartCheck) -> str | Problem:
     name = check.unreadable_repository
-    return (check.host.facts.repositories or {}).get(
-        name, f"the CernVM-FS repository {name} has not responded yet"
-    )
+    checked = check.host.facts.repositories or {}
+    return checked.get(name) or f"the CernVM-FS repository {name} has not responded yet"
 
 
 def _missed_push(check: StartCheck) -> str:
@@ -332,7 +259,7 @@ def _chosen(check: StartCheck) -> str:
     return f"this factory is about to start {machines} with {processors}"
 
 
-EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
+EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str | Problem | None]] = {
     **{rule: test for rule, test in CONSTRAINTS.items() if isinstance(test, Blocked)},
     Rule.TARGET_BUG: lambda check: (
         f"a bug in vacnet made a decision fail; next attempt in {_until(check, check.target.resume_at)}"
@@ -340,7 +267,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.SHARE_NONE: lambda check: why_no_share(check.target),
     Rule.HOLD_SPACE: lambda check: describe_hold(check.local.hold, check.now),
     Rule.HOLD_HERE: lambda check: check.host.facts.holds[check.target.name],
-    Rule.HOST_VETO: lambda check: VETOES[check.host.vetoes[0]](check.host),
+    Rule.HOST_VETO: lambda check: problem_of(check.host.vetoes[0], check.host),
     Rule.VERSION_MISSED: _missed_push,
     Rule.ENGINE_AWAY: lambda check: check.host.facts.engines_away[check.definition.machine_model],
     Rule.CVMFS_AWAY: _repository,

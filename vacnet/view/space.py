@@ -54,12 +54,13 @@ from vacnet.view.failing import fails_everywhere
 from vacnet.view.notices import differences, name_conflict
 from vacnet.view.past_shares import factor_for_due, past_share_of
 from vacnet.view.queues import as_observed, jobs_waiting, queue_of, waiting_seconds
-from vacnet.view.reasons import describe_hold, explain_target, host_conditions, why_no_share
+from vacnet.view.reasons import describe_hold, explain_target, why_no_share
 from vacnet.view.reserve import NO_OWN_HOST
 from vacnet.view.rollouts import is_outdated, rollout_of
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
 from vacnet.view.shortage import Shortages, minimum_of
 from vacnet.view.target_words import explain_shortage, explain_taking_back, explain_window, nobody_can_probe
+from vacnet.view.vetoes import worst_problem
 from vacnet.view.workers import with_jobs
 
 TOO_OLD = "its vacnet is too old to report why; run `vacnet space` there"
@@ -175,8 +176,8 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         me = self.scheduler.table.me
         if member.row.overflow_after_seconds and not (self._has_own_host or member.row.flags & Flags.VETO):
             return NO_OWN_HOST
-        if member is me and (reasons := host_conditions(self.scheduler.host)):
-            return reasons[0].words
+        if member is me and (problem := worst_problem(self.scheduler.host)):
+            return str(problem)
         notes = [self._flags_note(member)] if member is not me else []
         notes += list(self._failing(member))[:2]
         if member.row_version:

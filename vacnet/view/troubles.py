@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from vacnet.api.conditions import Status, general_meaning
+from vacnet.api.conditions import general_meaning
 from vacnet.api.space import Trouble
+from vacnet.api.status import Status
 from vacnet.gossip.rows import RowCondition
 from vacnet.gossip.table import Table
 from vacnet.problems import Problem

@@ -30,9 +30,10 @@ from vacnet.decide.tickets import allowance, chance, free_tickets, looking, prio
 from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TICKETS, Hold
 from vacnet.view.past_shares import past_share_of
 from vacnet.view.queues import queue_of
-from vacnet.view.reasons import explain_target, explain_vetoes
+from vacnet.view.reasons import explain_target
 from vacnet.view.rollouts import rollout_of
 from vacnet.view.shortage import Shortages, minimum_of
+from vacnet.view.vetoes import explain_vetoes
 
 
 def why_of(agent: Agent, name: str, now: float) -> Why | None:

@@ -170,14 +170,14 @@ def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition,
             yield HostCondition.NOT_MADE, TargetProblem("host.cannot-start", text, remedy, target=name)
 
 
-def _missing_files(agent: Agent, target: ScheduledTarget, now: float) -> str:
-    """Return what this host lacks for a target that is meant to run here; empty if nothing."""
+def _missing_files(agent: Agent, target: ScheduledTarget, now: float) -> Problem | None:
+    """Return what this host lacks for a target that is meant to run here; None if nothing."""
     facts = agent.host.facts
     check = StartCheck(target, agent.scheduler.capacity, now)
     missing = facts.why_blocked(Rule.FILES_AWAY, target.name)
     if not missing or facts.draining or facts.declines(target.name):
-        return ""
-    return "" if any(CONSTRAINTS[rule](check) for rule in NOT_MEANT_HERE) else missing
+        return None
+    return None if any(CONSTRAINTS[rule](check) for rule in NOT_MEANT_HERE) else missing
 
 
 def keeps_failing_to_start(local: LocalTarget, now: float) -> bool:

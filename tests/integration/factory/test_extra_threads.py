@@ -7,7 +7,7 @@ import pytest
 
 from tools.space.settings import write_file
 from tools.waiting import until
-from vacnet.api.rules import Rule
+from vacnet.api.vetoes import Veto
 
 PATIENCE_SECONDS = 60.0
 LIMIT = max(2, os.cpu_count())
@@ -47,7 +47,7 @@ def test_extra_threads_of_one_target_do_not_keep_another_from_starting(make_spac
         return any(one.target == target for one in factory.client().machines().machines)
 
     def is_vetoed():
-        return [one.rule for one in factory.client().why("video").why.vetoes] == [Rule.HOST_OVERLOAD]
+        return [one.rule for one in factory.client().why("video").why.vetoes] == [Veto.OVERLOAD]
 
     until(lambda: runs("video"), PATIENCE_SECONDS, "the first target runs")
     write_file(load, str(LIMIT + 4))

@@ -9,8 +9,10 @@ import msgspec
 
 from vacnet.agent.host_facts import EVERY_TARGET
 from vacnet.api.rules import Rule
+from vacnet.api.vetoes import Veto
 from vacnet.config.model import Model
 from vacnet.decide.versions import edited
+from vacnet.problems import Problem
 
 
 class Kind(enum.StrEnum):
@@ -75,6 +77,7 @@ class Fault(msgspec.Struct, frozen=True):
 
 
 REPOSITORY = "software.example.org"
+BROKEN = Problem("test.broken", "it is broken")
 
 
 def troubles(target, until):
@@ -83,17 +86,17 @@ def troubles(target, until):
         "load": {"load": 100.0, "load_excess": 10.0, "processors": 64},
         "memory": {"memory_free_bytes": 1},
         "disk": {"disk_free_bytes": 1},
-        "read-only": {"disk_unusable": "read-only"},
+        "read-only": {"vetoes": {Veto.DISK: BROKEN}},
         "deadline": {"deadline_at": until},
-        "engine": {"engines_away": {Model.PROCESS: "no answer"}},
-        "cvmfs": {"repositories": {REPOSITORY: "no answer"}},
-        "not-now": {"blocked": {Rule.HEALTH_NOT_HERE: {target: "it is day"}}},
-        "health": {"blocked": {Rule.HEALTH_FAILED: {EVERY_TARGET: "exit code 1"}}},
-        "credentials": {"blocked": {Rule.CREDENTIALS_AWAY: {target: "expired"}}},
-        "files": {"blocked": {Rule.FILES_AWAY: {target: "a mount is missing"}}},
+        "engine": {"engines_away": {Model.PROCESS: BROKEN}},
+        "cvmfs": {"repositories": {REPOSITORY: BROKEN}},
+        "not-now": {"blocked": {Rule.HEALTH_NOT_HERE: {target: BROKEN}}},
+        "health": {"blocked": {Rule.HEALTH_FAILED: {EVERY_TARGET: BROKEN}}},
+        "credentials": {"blocked": {Rule.CREDENTIALS_AWAY: {target: BROKEN}}},
+        "files": {"blocked": {Rule.FILES_AWAY: {target: BROKEN}}},
         "small-flavours": {"processors_max": {target: 1}},
-        "crashes": {"crashes": "three in a row", "trouble": "crashes"},
-        "settings": {"settings_bad": "a typing error"},
+        "crashes": {"vetoes": {Veto.CRASHES: BROKEN}, "trouble": BROKEN},
+        "settings": {"vetoes": {Veto.SETTINGS: BROKEN}},
     }
 
 
@@ -107,5 +110,5 @@ def facts_of(fault, until):
         Kind.RESTART: {"trials": frozenset({fault.target})},
         Kind.DRAIN: {"draining": "new fans"},
         Kind.HOLD_HERE: {"holds": {fault.target: "held"}},
-        Kind.UNHEALTHY: {"blocked": {Rule.HEALTH_FAILED: {fault.target: "exit code 1"}}},
+        Kind.UNHEALTHY: {"blocked": {Rule.HEALTH_FAILED: {fault.target: BROKEN}}},
     }.get(fault.kind, {})

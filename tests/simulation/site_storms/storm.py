@@ -198,9 +198,11 @@ class Storm:
 
     def _facts(self, node):
         fields = {}
+        vetoes = {}
         for fault in self._faults(node.name):
             fields |= facts_of(fault, fault.until + node.base)
-        return HostFacts(**fields)
+            vetoes |= fields.pop("vetoes", {})
+        return HostFacts(**fields, vetoes=vetoes)
 
     def _connect(self):
         sides = self.network.sides

@@ -25,6 +25,7 @@ from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
 from vacnet.api.rules import Rule
 from vacnet.config.model import Model, Target
 from vacnet.decide.placement import Resources, fits
+from vacnet.problems import Problem
 from vacnet.view.why import why_of
 
 GIB = 1 << 30
@@ -133,12 +134,18 @@ def test_a_repository_that_hangs_or_is_unknown_keeps_only_those_from_starting_th
     model, repositories, is_out
 ):
     target = Target(name="t", target_share=1.0, machine_model=model, cvmfs_repositories=repositories)
-    facts = HostFacts(repositories={"a.example.org": "/cvmfs/a.example.org hangs", "b.example.org": ""})
+    facts = HostFacts(
+        repositories={
+            "a.example.org": Problem("test.broken", "/cvmfs/a.example.org hangs"),
+            "b.example.org": None,
+        }
+    )
     assert (_unmet(target, facts) == "cvmfs.away") is is_out
 
 
 @pytest.mark.parametrize(
-    ("credentials", "is_out"), [({}, False), ({"t": ""}, False), ({"t": "x509cert.pem expired"}, True)]
+    ("credentials", "is_out"),
+    [({}, False), ({"t": None}, False), ({"t": Problem("test.broken", "x509cert.pem expired")}, True)],
 )
 def test_a_target_starts_nothing_while_its_credentials_are_lacking(credentials, is_out):
     target = Target(name="t", target_share=1.0)
@@ -199,9 +206,13 @@ def _first_start(facts):
 
 
 def test_a_quota_that_is_used_up_is_the_reason_and_a_largest_size_is_kept():
-    started, reason = _first_start(HostFacts(blocked={Rule.QUOTA_USED_UP: {"t": "QUOTA"}}))
+    started, reason = _first_start(
+        HostFacts(blocked={Rule.QUOTA_USED_UP: {"t": Problem("test.broken", "QUOTA")}})
+    )
     assert (started, reason.rule, reason.words) == ([], "quota.used-up", "QUOTA")
-    started, reason = _first_start(HostFacts(blocked={Rule.QUOTA_UNKNOWN: {EVERY_TARGET: "WHY"}}))
+    started, reason = _first_start(
+        HostFacts(blocked={Rule.QUOTA_UNKNOWN: {EVERY_TARGET: Problem("test.broken", "WHY")}})
+    )
     assert (started, reason.rule) == ([], "quota.unknown")
     assert _first_start(HostFacts(processors_max={"t": 4}))[0] == [4]
     assert _first_start(HostFacts())[0] == [8]

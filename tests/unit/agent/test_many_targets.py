@@ -11,7 +11,7 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.space_target import SpaceTarget
 from vacnet.agent.workers.news import WorkersReported
 from vacnet.agent.workers.watch import WorkerWatch
-from vacnet.api.rules import Rule
+from vacnet.api.vetoes import Veto
 from vacnet.config.model import Target
 from vacnet.config.queue import Queue, QueueKind
 from vacnet.decide.demand import DemandKind
@@ -84,7 +84,7 @@ def test_measurements_of_an_idle_host_cause_a_decision_only_when_they_cross_a_li
     agent.handle(events.HostChanged(replace(agent.host.facts, load=0.1)), 1.0)
     assert agent.decision is decision
     agent.handle(events.HostChanged(replace(agent.host.facts, load=1000.0)), 2.0)
-    assert Rule.HOST_OVERLOAD in agent.host.vetoes
+    assert Veto.OVERLOAD in agent.host.vetoes
 
 
 def test_empty_queues_are_polled_together_again_after_each_had_a_job_at_another_time():

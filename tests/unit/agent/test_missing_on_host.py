@@ -12,12 +12,13 @@ from vacnet.api.rules import Rule
 from vacnet.config.model import Model, Target
 from vacnet.factory.health.conditions import conditions
 from vacnet.factory.health.warnings import Warnings
+from vacnet.problems import Problem
 from vacnet.view.why import why_of
 from vacnet.view.work import queues_in_use
 
-MISSING = {Rule.FILES_AWAY: {"shop": "/srv/shop is missing; create it"}}
-DECLINED = {Rule.HEALTH_NOT_HERE: {"shop": "not here"}}
-UNCHECKED = {Rule.HEALTH_UNCHECKED: {"shop": "no result"}}
+MISSING = {Rule.FILES_AWAY: {"shop": Problem("test.broken", "/srv/shop is missing; create it")}}
+DECLINED = {Rule.HEALTH_NOT_HERE: {"shop": Problem("test.broken", "not here")}}
+UNCHECKED = {Rule.HEALTH_UNCHECKED: {"shop": Problem("test.broken", "no result")}}
 
 
 def agent_with(facts, waiting=0, **options):
@@ -53,7 +54,7 @@ def test_missing_files_are_not_reported_where_the_target_would_not_run_anyway(bl
 
 @pytest.mark.parametrize(("blocked", "expected"), [({}, ["engine"]), (DECLINED, [])])
 def test_a_missing_engine_is_reported_unless_the_host_declines_its_targets(blocked, expected):
-    facts = HostFacts(blocked=blocked, engines_away={Model.DOCKER: "not installed"})
+    facts = HostFacts(blocked=blocked, engines_away={Model.DOCKER: Problem("test.broken", "not installed")})
     assert list(warnings(agent_with(facts))) == expected
 
 

@@ -22,11 +22,13 @@ from vacnet.agent.events import (
 )
 from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.readiness import SETTLE_SECONDS, Host
+from vacnet.api.vetoes import Veto
 from vacnet.gossip import constants
 from vacnet.gossip.membership import MetMember, PeerContact
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import Flags
-from vacnet.view.reasons import explain_vetoes
+from vacnet.problems import Problem
+from vacnet.view.vetoes import explain_vetoes
 
 NOW = 1000.0
 PEER = ("192.0.2.1", 8885)
@@ -233,13 +235,17 @@ def test_memory_and_disk_have_the_same_margin():
 
 
 def test_room_is_of_no_use_on_a_disk_that_takes_no_files():
-    host = _host({"disk_unusable": "no files"})
+    host = _host({"vetoes": {Veto.DISK: Problem("disk.no-inodes", "no files")}})
     assert _vetoes(host) == ["host.disk"]
     assert explain_vetoes(host)[0].words == "no files"
 
 
 def test_every_veto_has_words_and_they_come_in_an_order():
-    facts = {"settings_bad": "bad", "deadline_at": NOW, "load": 99.0}
+    facts = {
+        "vetoes": {Veto.SETTINGS: Problem("settings.restricted", "bad")},
+        "deadline_at": NOW,
+        "load": 99.0,
+    }
     lacking = {"memory_free_bytes": 0, "disk_free_bytes": 0}
     host = _host({**facts, **lacking}, memory_free_bytes_min=1, disk_free_bytes_min=1)
     host.note_conflict("twin", NOW)
@@ -258,12 +264,16 @@ def test_a_drain_that_has_a_deadline_is_one_reason():
 
 
 def test_of_all_texts_about_a_host_only_the_reasons_of_the_admin_get_into_its_note():
+    secret = Problem("test.secret", "SECRET", "SECRET")
     fields = msgspec.structs.fields(HostFacts)
     texts = {one.name: "SECRET" for one in fields if one.type is str}
-    tables = {one.name: {"SECRET": "SECRET"} for one in fields if "Mapping" in str(one.type)}
-    assert "trouble" in texts
+    problems = {one.name: secret for one in fields if one.type == Problem | None}
+    tables = {one.name: {"SECRET": secret} for one in fields if "Mapping" in str(one.type)}
+    assert "trouble" in problems
     assert "blocked" in tables
-    host = _host(texts | tables | {"draining": "new disks", "holds": {"atlas": "held: bad image"}})
+    tables["vetoes"] = dict.fromkeys((Veto.SETTINGS, Veto.CRASHES, Veto.DISK), secret)
+    orders = {"draining": "new disks", "holds": {"atlas": "held: bad image"}}
+    host = _host(texts | problems | tables | orders)
     host.note_conflict("SECRET", NOW)
     host.update(PeerContact(0, None), NOW)
     row = host.row(bytes(8), 0, suspect=True)

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from tests import wording
 from tests.support.canned_factory import answering, answers
 from vacnet.api.answers import SCHEMA
-from vacnet.api.conditions import Status
+from vacnet.api.conditions import CONDITION_KINDS
+from vacnet.api.status import Status
 from vacnet.cli import peers
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.checks.doctor import check_factory, check_known_peers, check_ports
@@ -53,7 +54,7 @@ def test_no_daemon_is_critical_and_says_what_to_do_on_stdout(vacnet):
 def test_an_invalid_option_is_unknown(vacnet, daemon, arguments, code):
     done = vacnet("health", *arguments, socket=daemon)
     assert (done.returncode, done.stderr) == (3, "")
-    wording.check(done.stdout)
+    wording.check(done.stdout, hide=[", ".join(CONDITION_KINDS)])
     assert _finding(vacnet("health", *arguments, "--json", socket=daemon)) == ("UNKNOWN", code)
 
 

@@ -11,7 +11,7 @@ from tests.builders import make_settings
 from tests.unit.machines.samples import HOST as HOST_IDENTITY
 from tests.unit.machines.samples import spec
 from tools.space.space import free_ports
-from vacnet.api.conditions import Status
+from vacnet.api.status import Status
 from vacnet.cli.checks import host as host_checks
 from vacnet.config.model import Model, Target
 from vacnet.machines.directory import FINISHED, prepare

@@ -4,7 +4,7 @@ import pytest
 
 from tests import wording
 from tests.builders import make_settings
-from vacnet.api.conditions import Status
+from vacnet.api.status import Status
 from vacnet.cli.checks import services
 from vacnet.cli.checks.services import check_services, diagnose_services
 from vacnet.drivers.process.services import host

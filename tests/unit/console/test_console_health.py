@@ -9,7 +9,8 @@ import pytest
 from tests import wording
 from tests.support import past
 from vacnet.api.answers import Condition
-from vacnet.api.conditions import CONDITION_KINDS, Status
+from vacnet.api.conditions import CONDITION_KINDS
+from vacnet.api.status import Status
 from vacnet.console.health import LINE_BYTES_MAX, MORE, Limits, Thresholds, judge, line, unanswered
 from vacnet.problems import Problem
 

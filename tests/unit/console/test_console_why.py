@@ -14,6 +14,7 @@ from vacnet.api.answers import DecisionState, Machines
 from vacnet.api.client import ClientError
 from vacnet.api.rules import ADVICE, NO_START, Decision, Reason, Rule
 from vacnet.api.space import OutcomeState
+from vacnet.api.vetoes import Veto
 from vacnet.api.why import (
     Candidate,
     FactoryCounts,
@@ -29,7 +30,7 @@ from vacnet.console.why import past, proof
 from vacnet.console.why_answer import answer, last_bad_machine
 from vacnet.decide.shares import Choice, Contender, Deficit, Quota
 from vacnet.decide.tickets import NO_CAP
-from vacnet.view.reasons import VETOES
+from vacnet.view.vetoes import problem_of
 
 DOCS = Path(__file__).parents[3] / "docs"
 NAMES = ("vac01.example.org", "vac02.example.org", "vac03.example.org")
@@ -311,7 +312,7 @@ def answer_on_an_overloaded_host():
     """Return the answer for a target with a queue, whose workers fill the other two hosts."""
     settings = SimpleNamespace(overload_per_processor=1.25)
     host = SimpleNamespace(
-        facts=SimpleNamespace(load_excess=0.0), load=7.2, load_limit=5.0, settings=settings
+        facts=SimpleNamespace(load_excess=0.0, vetoes={}), load=7.2, load_limit=5.0, settings=settings
     )
     queue = QueueFacts(
         is_used=True, is_expected=False, waiting=3, asked_by=NAMES[1], asked_ago=2.0, claimed=0, fails_on=()
@@ -324,7 +325,7 @@ def answer_on_an_overloaded_host():
         has=(here, *(replace(here, factory=name, machines_running=4, processors=4) for name in NAMES[1:])),
         queue=replace(queue, is_command=False, running=8, slots=8, idle_seconds=120, names=("celery",)),
         reason=Reason("shop", Rule.HOST_VETO),
-        vetoes=(Reason("", Rule.HOST_OVERLOAD, VETOES[Rule.HOST_OVERLOAD](host)),),
+        vetoes=(Reason("", Veto.OVERLOAD, str(problem_of(Veto.OVERLOAD, host))),),
     )
     factories = tuple(
         make_factory(one.factory, itself=one is here, processors_total=4, processors_free=4 - one.processors)

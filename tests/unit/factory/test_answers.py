@@ -12,6 +12,7 @@ from vacnet.agent.events import AgentSettings, HostChanged, KeysChanged, Restore
 from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.space import FactoryState
+from vacnet.api.vetoes import Veto
 from vacnet.config.model import Model, Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.factory.control import answers
@@ -49,7 +50,7 @@ def test_a_healthy_factory_has_no_conditions():
 
 
 def test_vetoes_topics_and_engines_are_reported_by_name():
-    away = MappingProxyType({Model.PROCESS: "no bubblewrap"})
+    away = MappingProxyType({Model.PROCESS: Problem("test.broken", "no bubblewrap")})
     agent = _agent(HostFacts(draining="draining: new DIMMs", engines_away=away))
     told = _told(agent, _warned(settings="line 3", override="o.toml"))
     assert told == {
@@ -61,7 +62,7 @@ def test_vetoes_topics_and_engines_are_reported_by_name():
 
 
 def test_bad_settings_at_the_start_are_reported_as_a_restriction_alone():
-    assert _told(_agent(HostFacts(settings_bad="line 3"))) == {}
+    assert _told(_agent(HostFacts(vetoes={Veto.SETTINGS: Problem("settings.restricted", "line 3")}))) == {}
 
 
 def test_a_host_that_suspects_itself_is_reported_as_a_black_hole():

@@ -8,6 +8,7 @@ import pytest
 from tests import wording
 from tests.unit.record.record_samples import Clocks
 from vacnet.api.conditions import CRASH_WAIT_SECONDS, FACTORY_STABLE_SECONDS, HOST_STABLE_SECONDS
+from vacnet.api.vetoes import Veto
 from vacnet.factory.health.crashes import NOTE, CrashWatch
 from vacnet.factory.health.warnings import Warnings
 
@@ -28,7 +29,7 @@ class Host:
     async def run(self, *, up, stops):
         record = await Clocks().open(self.path)
         warnings = Warnings(self.events.append)
-        watch = CrashWatch(record, SimpleNamespace(set_crashes=self._wait), warnings)
+        watch = CrashWatch(record, SimpleNamespace(set_veto=self._wait), warnings)
         await watch.begin(f"boot {self.boots}", 20.0)
         watch.update(20.0 + up)
         if stops:
@@ -36,7 +37,8 @@ class Host:
         await record.close()
         return warnings.about("crashes")
 
-    def _wait(self, why):
+    def _wait(self, veto, why):
+        assert veto is Veto.CRASHES
         self.waits = why
 
 
@@ -85,14 +87,14 @@ async def test_a_note_that_nobody_can_read_is_none(tmp_path, note):
     record = await Clocks().open(tmp_path / "vacnet.db")
     record.save_text(NOTE, note)
     warnings = Warnings(lambda _event: None)
-    await CrashWatch(record, SimpleNamespace(set_crashes=str), warnings).begin("boot 1", 20.0)
+    await CrashWatch(record, SimpleNamespace(set_veto=lambda *_: None), warnings).begin("boot 1", 20.0)
     assert "boot 1" in await record.text(NOTE)
     await record.close()
 
 
 async def test_the_note_is_written_each_time_so_that_a_sick_disk_is_noticed(tmp_path):
     record = await Clocks().open(tmp_path / "vacnet.db")
-    watch = CrashWatch(record, SimpleNamespace(set_crashes=str), Warnings(lambda _event: None))
+    watch = CrashWatch(record, SimpleNamespace(set_veto=lambda *_: None), Warnings(lambda _event: None))
     await watch.begin("boot 1", 20.0)
     record.save_text(NOTE, "")
     watch.update(50.0)

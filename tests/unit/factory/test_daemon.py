@@ -12,6 +12,7 @@ from tests import wording
 from tests.unit.record.record_samples import Clocks, machine
 from tools.space.space import free_ports
 from tools.waiting import eventually
+from vacnet.api.vetoes import Veto
 from vacnet.factory import daemon, factory
 from vacnet.factory.daemon import EXIT_CONFLICT, EXIT_FAULT, run_factory
 from vacnet.factory.host import HostMonitor
@@ -76,7 +77,7 @@ async def test_without_a_key_not_even_one_machine_starts(tmp_path, monkeypatch):
     monkeypatch.setattr(factory.EventLoop, "feed", lambda _loop, event: facts.append(event))
     running = asyncio.create_task(run_factory(_configure(tmp_path)))
     await eventually(lambda: facts)
-    assert facts[0].facts.settings_bad == str(NO_KEY)
+    assert facts[0].facts.vetoes[Veto.SETTINGS].text == str(NO_KEY)
     running.cancel()
     await asyncio.wait([running])
 
@@ -85,7 +86,7 @@ async def test_the_hosts_deadline_is_at_its_time_of_day_also_when_the_clock_is_s
     """A host that boots with a wrong clock has it set when a time server answers."""
     ahead, deadlines = 86_400.0, []
 
-    def note(_monitor, _draining, deadline_at, _settings_bad):
+    def note(_monitor, _draining, deadline_at, _restricted):
         deadlines.append(deadline_at - time.clock_gettime(time.CLOCK_BOOTTIME))
         _monitor.facts = replace(_monitor.facts, deadline_at=deadline_at)
 

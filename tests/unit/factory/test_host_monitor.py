@@ -7,10 +7,14 @@ import pytest
 
 from tests import wording
 from tests.builders import make_settings
+from vacnet.api.vetoes import Veto
 from vacnet.config.model import Model
 from vacnet.factory import host as host_module
 from vacnet.factory.drivers import Drivers
 from vacnet.factory.host import HostMonitor
+from vacnet.problems import Problem
+
+GONE = Problem("test.gone", "gone")
 
 
 class Engine:
@@ -19,12 +23,12 @@ class Engine:
     name = "toy engine"
 
     def __init__(self):
-        self.words = ""
+        self.problem = None
         self.asked = 0
 
     async def probe(self):
         self.asked += 1
-        return self.words
+        return self.problem
 
 
 @pytest.fixture
@@ -39,7 +43,10 @@ def engine():
 
 @pytest.fixture
 def host(tmp_path, told, engine):
-    return HostMonitor(tmp_path, dict.fromkeys(Model, engine), lambda: {Model.PROCESS, Model.VM}, told.append)
+    settings = make_settings(state_directory=str(tmp_path))
+    return HostMonitor(
+        lambda: settings, dict.fromkeys(Model, engine), lambda: {Model.PROCESS, Model.VM}, told.append
+    )
 
 
 def test_load_memory_and_disk_are_those_of_this_host(host, told):
@@ -60,10 +67,10 @@ async def test_every_model_has_a_driver(tmp_path):
 
 
 async def test_the_models_of_an_engine_are_away_while_it_is(host, told, engine):
-    engine.words = "gone"
+    engine.problem = GONE
     await host.probe()
-    assert told[-1].engines_away == {Model.PROCESS: "gone", Model.VM: "gone"}
-    engine.words = ""
+    assert told[-1].engines_away == {Model.PROCESS: GONE, Model.VM: GONE}
+    engine.problem = None
     await host.probe()
     assert not told[-1].engines_away
 
@@ -89,9 +96,11 @@ async def test_an_engine_that_fails_in_a_way_nobody_thought_of_is_away_and_other
 
 
 def test_a_disk_that_cannot_be_asked_is_not_said_to_be_full(told, tmp_path):
-    HostMonitor(tmp_path / "gone", {}, set, told.append).measure()
-    assert (told[0].disk_free_bytes, told[0].memory_free_bytes > 0) == (0, True)
-    wording.check(told[0].disk_unusable)
+    settings = make_settings(state_directory=str(tmp_path / "gone"))
+    HostMonitor(lambda: settings, {}, set, told.append).measure()
+    assert told[0].disk_free_bytes == 0
+    assert told[0].memory_free_bytes > 0
+    wording.check(told[0].vetoes[Veto.DISK])
 
 
 @pytest.mark.parametrize(
@@ -105,14 +114,23 @@ def test_a_disk_without_files_left_is_of_no_use(host, told, monkeypatch, files, 
         disk = os.statvfs_result((*real[:5], files, left, left, *real[8:]))
         monkeypatch.setattr(os, "statvfs", lambda _path, disk=disk: disk)
         host.measure()
-    assert ["df -i" in facts.disk_unusable for facts in told] == unusable
+    assert [facts.vetoes.get(Veto.DISK) == host_module.NO_INODES for facts in told] == unusable
 
 
 def test_what_changes_is_told_at_once_and_what_does_not_is_not(host, told):
-    host.set_limits("new DIMMs", None, "")
-    host.set_limits("new DIMMs", None, "")
+    host.set_limits("new DIMMs", None, None)
+    host.set_limits("new DIMMs", None, None)
     host.set_holds({"t": "bad image"})
     assert [(facts.draining, dict(facts.holds)) for facts in told] == [
         ("new DIMMs", {}),
         ("new DIMMs", {"t": "bad image"}),
     ]
+
+
+def test_a_veto_lasts_through_other_checks_until_it_is_ended(host):
+    host.set_veto(Veto.CRASHES, GONE)
+    host.measure()
+    host.set_limits("", None, None)
+    assert host.facts.vetoes[Veto.CRASHES] == GONE
+    host.set_veto(Veto.CRASHES, None)
+    assert Veto.CRASHES not in host.facts.vetoes

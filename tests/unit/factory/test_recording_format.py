@@ -30,6 +30,9 @@ from vacnet.agent.events import (
     Woke,
 )
 from vacnet.agent.host_facts import HostFacts
+from vacnet.api.conditions import TargetProblem
+from vacnet.api.rules import Rule
+from vacnet.api.vetoes import Veto
 from vacnet.config.model import Model, Target
 from vacnet.factory.past import recording_format as recording
 from vacnet.factory.past.recording_format import (
@@ -44,6 +47,7 @@ from vacnet.factory.past.recording_format import (
 )
 from vacnet.gossip.rows import Flags
 from vacnet.gossip.security import key_id
+from vacnet.problems import Problem
 from vacnet.view.space import view_of
 
 SECRET, OTHER = bytes(range(32)), bytes(range(1, 33))
@@ -110,7 +114,9 @@ def recorded() -> tuple[bytes, ...]:
     pair.record()
     pair.tell("a", PeersChanged((ADDRESSES["b"],)))
     pair.run(15)
-    pair.tell("a", HostChanged(HostFacts(draining="new disk")))
+    vetoes = {Veto.DISK: Problem("test.broken", "no files")}
+    blocked = {Rule.FILES_AWAY: {"t": TargetProblem("test.missing", "no program", target="t")}}
+    pair.tell("a", HostChanged(HostFacts(draining="new disk", vetoes=vetoes, blocked=blocked)))
     pair.tell("a", KeysChanged((("member", OTHER), ("member", SECRET))))
     pair.run(15)
     pair.tell("a", SettingsChanged(AgentSettings(space=SPACE, factory="a", processors=2)))

@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
+from tests.builders import make_settings
 from tests.unit.machines.conftest import harness  # noqa: F401 (a fixture)
 from tests.unit.machines.harness import PROCESS
 from tools.waiting import eventually
@@ -53,7 +54,7 @@ class Host:
         commands = dict.fromkeys(("prolog_command", "epilog_command", "health_command"), str(self.program))
         self.target = Target(name="ci", **commands)
         self.warnings, self.pending = Warnings(self.events.append), PendingEpilogs(home)
-        self.monitor = HostMonitor(home, {}, tuple, lambda _facts: None)
+        self.monitor = HostMonitor(make_settings, {}, tuple, lambda _facts: None)
         settings = SimpleNamespace(factory=SimpleNamespace(name="wn01", health_command=""))
         targets = lambda: (self.target,)  # noqa: E731
         self.prologs = Prologs(self.pending, self.warnings, targets, seconds)

@@ -20,7 +20,7 @@ OTHER = '[targets.other]\nmachine_model = "process"\nuser_data = "/dev/null"\n'
 
 class Factory:
     def __init__(self, host):  # noqa: F811
-        self.host, self.monitor = host, HostMonitor(host.config, {}, set, lambda _facts: None)
+        self.host, self.monitor = host, HostMonitor(lambda: host.settings, {}, set, lambda _facts: None)
 
     @asynccontextmanager
     async def running(self):

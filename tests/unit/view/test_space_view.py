@@ -31,6 +31,7 @@ from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.constants import CONFLICT_SECONDS
 from vacnet.gossip.core import NameConflict
 from vacnet.gossip.rows import BackoffWindow, FactoryRow, Flags, TargetRow
+from vacnet.problems import Problem
 from vacnet.view.space import TOO_OLD, ViewBuilder, view_of, with_marks
 
 NOW = 1000.0
@@ -218,7 +219,7 @@ def targets(agent, now=NOW):
 
 
 def test_it_holds_no_share_and_says_why():
-    seen = targets(agent_with({Model.VM: WORDS}))
+    seen = targets(agent_with({Model.VM: Problem("test.broken", WORDS)}))
     assert (seen["cern"].share, seen["hello"].share) == (0.0, 1.0)
     assert seen["cern"].state == "no share"
     assert "model vm" in seen["cern"].words
@@ -239,7 +240,9 @@ def test_an_engine_that_is_away_for_a_while_takes_no_share_from_what_was_made_wi
     for start in starts:
         agent.handle(MachineStarted(start.uuid), now)
     model = starts[0].target.machine_model
-    agent.handle(HostChanged(HostFacts(engines_away={model: "docker is restarting"})), now)
+    agent.handle(
+        HostChanged(HostFacts(engines_away={model: Problem("test.broken", "docker is restarting")})), now
+    )
     assert targets(agent, now)[starts[0].target.name].share > 0
 
 

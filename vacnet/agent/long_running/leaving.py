@@ -29,7 +29,6 @@ from vacnet.gossip.evidence_rows import Concern
 
 NOT_NEEDED = "it is not needed"
 OVER_CAP = "its target is above its limit"
-DRAINED = "its host is drained"
 OLD = "its time is nearly up"
 OUTDATED = "it is outdated"
 FAILED_TRIAL = "it has failed its trial"
@@ -101,8 +100,8 @@ class Leaving(msgspec.Struct):
         )
 
     def _why_none_stays(self) -> str:
-        if self.capacity.host.facts.draining:
-            return DRAINED
+        if reason := self.capacity.host.why_workers_leave:
+            return reason
         if not self.target.definition.is_long_running:
             return EDITED
         check = StartCheck(self.target, self.capacity, self.now)

@@ -12,8 +12,9 @@ from msgspec.structs import replace
 from vacnet import __version__
 from vacnet.api.answers import Route
 from vacnet.api.client import ClientError
-from vacnet.api.conditions import Measure, Status
+from vacnet.api.conditions import Measure
 from vacnet.api.space import FactoryFlag
+from vacnet.api.status import Status
 from vacnet.cli.app import FACTORY, LOCAL, FactoryOptions, RemoteOptions
 from vacnet.cli.hosts.reach import connected, route_to
 from vacnet.cli.key_encryption import clear_senders, unencrypted_keys

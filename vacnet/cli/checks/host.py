@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.api.conditions import Status
+from vacnet.api.status import Status
 from vacnet.cli.checks.capabilities import capabilities_or_problem
 from vacnet.cli.checks.isolation import is_other_users_factory
 from vacnet.cli.checks.shutdown import check_shutdown

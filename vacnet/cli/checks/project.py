@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from vacnet.api.conditions import Status
+from vacnet.api.status import Status
 from vacnet.cli.checks.programs import Found, check_program
 from vacnet.cli.checks.project_names import NAME_CHECKS
 from vacnet.cli.cloud import ask_cloud, problem_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from vacnet.api.conditions import Status
+from vacnet.api.status import Status
 from vacnet.cli.checks.capabilities import capabilities_for
 from vacnet.cli.checks.isolation import is_other_users_factory
 from vacnet.config.file_problems import FileProblem

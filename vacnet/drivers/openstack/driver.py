@@ -144,11 +144,10 @@ class OpenStackDriver(EngineDriver[Server]):
         refused = {one.name: why for one in self._of_pipes if (why := self._named.why_refused(one))}
         unfit = {one.name: why for one in targets if (why := why_unfit(one, self.project.settings))} | refused
         offer = self.project.offer([target for target in targets if target.name not in unfit])
-        texts = {name: str(why) for name, why in unfit.items()}
         building = (key for key, one in self.listed.servers.items() if one.status == BUILD and not one.gone)
         return replace(
             offer,
-            unfit={**offer.unfit, **texts},
+            unfit={**offer.unfit, **unfit},
             given_up=sum(map(self._ledger.is_discarded, building)),
             refused_images=tuple(refused.values()),
         )

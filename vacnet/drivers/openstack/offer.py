@@ -36,9 +36,9 @@ class Offer(msgspec.Struct, frozen=True):
     """Those of its machines, and those that further ones could get."""
     processors_max: Mapping[str, int] = {}
     """For each target, the most that one further machine should get: more would leave cores unused."""
-    no_room: Mapping[str, str] = {}
+    no_room: Mapping[str, Problem] = {}
     """For each target that can get no further machine now, why not."""
-    unfit: Mapping[str, str] = {}
+    unfit: Mapping[str, Problem] = {}
     """For each target that can never get a machine, why not."""
     is_known: bool = True
     """The cloud has told its quota."""
@@ -135,16 +135,16 @@ def make_offer(chooser: Chooser, held: int, targets: Sequence[Target]) -> Offer:
     """Work out what there is room for; `held` are the processors of the factory's machines."""
     free = 0
     largest = dict[str, int]()
-    no_room = dict[str, str]()
-    unfit = dict[str, str]()
+    no_room = dict[str, Problem]()
+    unfit = dict[str, Problem]()
     for target in targets:
         try:
             smallest = chooser.choose(Needs.of(target, target.min_processors)).flavor
         except UnavailableError as error:
-            unfit[target.name] = str(error.problem)
+            unfit[target.name] = error.problem
             continue
         if why := chooser.why_full(smallest):
-            no_room[target.name] = str(why)
+            no_room[target.name] = why
             continue
         sizes = chooser.sizes(target)
         free = max(free, *(chooser.count(one) * processors for processors, one in sizes.items()))

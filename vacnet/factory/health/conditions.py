@@ -13,23 +13,23 @@ from msgspec.structs import replace
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Notify
+from vacnet.agent.readiness import Host
 from vacnet.api.answers import Condition, ReportedCondition
 from vacnet.api.conditions import (
     CONDITION_KINDS,
-    CONDITION_OF_RULE,
     DISK_FREE_PERCENT_CRITICAL,
     DISK_FREE_PERCENT_WARNING,
     TOPICS,
     HostCondition,
     Measure,
-    Status,
     TargetProblem,
     Topic,
     datagrams_dropped,
     disk_low,
     percent_free,
 )
-from vacnet.api.rules import advice_for
+from vacnet.api.status import Status
+from vacnet.api.vetoes import VETOES, Veto
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.gossip.rows import RowCondition
@@ -37,16 +37,15 @@ from vacnet.problems import Problem
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
 from vacnet.view.notices import name_conflict_warnings, wrong_key_warnings
-from vacnet.view.reasons import host_conditions
 from vacnet.view.troubles import hosts_if_all_have
+from vacnet.view.vetoes import isolation, problem_of
 from vacnet.view.work import declines_model, target_conditions
 
 CHECK_SECONDS = 2.0
 DROPPED_SECONDS = 3600.0
 """Longer than the few minutes between two checks of a monitor, so that it misses no loss."""
 DROPPED_CHECK_SECONDS = 60.0
-LOGGED = (HostCondition.OVERLOAD, HostCondition.MEMORY, HostCondition.DISK, HostCondition.DEADLINE)
-"""The vetoes that have no events of their own."""
+_LOGGED = {veto.condition_name for veto, kind in VETOES.items() if kind.condition and kind.is_logged}
 
 
 def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Condition]:
@@ -55,13 +54,10 @@ def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Conditi
         yield Condition(name=name, words=str(problem), problem=problem)
 
 
-def _problems(
-    agent: Agent, warnings: Warnings, now: float
-) -> Iterator[tuple[Topic | HostCondition, Problem]]:
-    for reason in host_conditions(agent.host):
-        if condition := CONDITION_OF_RULE[reason.rule]:
-            remedy = advice_for(reason.rule).remedy if condition in LOGGED else ""
-            yield condition, Problem(reason.rule, reason.words, remedy)
+def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[str, Problem]]:
+    yield from _vetoes(agent.host)
+    if isolated := isolation(agent.host):
+        yield HostCondition.ISOLATED, isolated
     for topic in TOPICS:
         for problem in warnings.about(topic):
             yield topic, _with_other_hosts(problem, agent, now) if topic is Topic.HEALTH else problem
@@ -73,11 +69,20 @@ def _problems(
     )
     for model, why in agent.host.facts.engines_away.items():
         if not declines_model(agent, model):
-            yield HostCondition.ENGINE, Problem("engine.unavailable", f"{model}: {why}")
+            yield HostCondition.ENGINE, Problem("engine.unavailable", f"{model}: {why.text}", why.remedy)
     told = set(map(_target_of, warnings.about(Topic.PROLOGS)))
     for name, problem in target_conditions(agent, now):
         if name is not HostCondition.NOT_MADE or _target_of(problem) not in told:
             yield name, problem
+
+
+def _vetoes(host: Host) -> Iterator[tuple[str, Problem]]:
+    """Yield the vetoes that have conditions of their own. The code of each problem is the veto's rule."""
+    for veto in host.vetoes:
+        if VETOES[veto].condition:
+            problem = problem_of(veto, host)
+            remedy = "" if veto is Veto.DRAINING else VETOES[veto].remedy  # an order needs no remedy
+            yield veto.condition_name, Problem(veto, problem.text, problem.remedy or remedy)
 
 
 def _target_of(problem: Problem) -> str:
@@ -122,10 +127,10 @@ class ConditionWatch(msgspec.Struct):
             target = _target_of(problem)
             since = self._since[name, target] = before.get((name, target), now)
             found.append(ReportedCondition(name, target, status, now - since, problem))
-            if name in LOGGED and (name, target) not in before:
+            if name in _LOGGED and (name, target) not in before:
                 self.notify(Notify("veto.began", {"condition": name, "why": str(problem)}, warning=True))
         for name, _ in before.keys() - self._since.keys():
-            if name in LOGGED:
+            if name in _LOGGED:
                 self.notify(Notify("veto.ended", {"condition": name}))
         self.report(self._for_row(found))
         return found
@@ -133,13 +138,13 @@ class ConditionWatch(msgspec.Struct):
     def _all(self, now: float) -> Iterator[tuple[str, Status, Problem]]:
         agent = self.agent
         problems = list(_problems(agent, self.warnings, now))
-        if restricted := agent.host.facts.settings_bad:
-            problems.append((HostCondition.RESTRICTED, Problem("settings.restricted", restricted)))
+        if restricted := agent.host.facts.vetoes.get(Veto.SETTINGS):
+            problems.append((HostCondition.RESTRICTED, restricted))
         if self.record.problem:
             problems.append((HostCondition.RECORD, self.record.problem))
         for name, problem in problems:
             if status := CONDITION_KINDS[name].status:
-                yield name.value, status, problem
+                yield str(name), status, problem
         if self._dropped:
             yield Measure.DROPPED.value, Status.WARNING, datagrams_dropped(self._dropped)
         with suppress(OSError):  # the condition `disk` says so

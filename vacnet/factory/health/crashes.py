@@ -21,6 +21,7 @@ from vacnet.api.conditions import (
     HOST_STABLE_SECONDS,
     Topic,
 )
+from vacnet.api.vetoes import Veto
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import HostMonitor, boot_seconds, tick
 from vacnet.problems import Problem
@@ -104,7 +105,7 @@ class CrashWatch:
         left = self._run.waits_until() - now
         until = time.strftime("%Y-%m-%d %H:%M", time.localtime(time.time() + left))
         remedy = f"{crashed.remedy}; until then, or {until}, no machines will start"
-        self._host.set_crashes(replace(crashed, remedy=remedy) if left > 0 else None)
+        self._host.set_veto(Veto.CRASHES, replace(crashed, remedy=remedy) if left > 0 else None)
 
     def end(self) -> None:
         """Remove the note, because the factory stops as planned."""

@@ -50,7 +50,9 @@ from vacnet.view.space import view_of
 
 _ROOMS: Final = (
     "vacnet.agent.",
+    "vacnet.api.conditions",
     "vacnet.api.rules",
+    "vacnet.api.vetoes",
     "vacnet.decide.",
     "vacnet.gossip.",
     "vacnet.config.",
