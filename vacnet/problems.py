@@ -28,6 +28,13 @@ class Problem(msgspec.Struct, frozen=True):
         return replace(self, text=f"{subject}: {self.text}")
 
 
+def with_effect(problem: Problem, effect: str) -> Problem:
+    """Add what happens until the problem is fixed, after its remedy."""
+    return replace(
+        problem, remedy="; ".join(filter(None, (problem.remedy, f"until this is fixed, {effect}")))
+    )
+
+
 class ProblemError(Exception):
     """An exception that carries a `Problem`. Base class of all errors whose message people read."""
 

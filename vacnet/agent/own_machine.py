@@ -15,7 +15,6 @@ from vacnet.agent.events import Ticket
 from vacnet.agent.workers.activity import Activity
 from vacnet.agent.workers.missed_signal import SignalWatch
 from vacnet.config.model import Proof, Target
-from vacnet.config.queue import QueueKind
 from vacnet.decide.placement import Allocation
 from vacnet.decide.target_status import WindowIdentity
 from vacnet.gossip.rows import BackoffWindow, TargetRow
@@ -127,7 +126,7 @@ class OwnMachine(msgspec.Struct):
         """Look at its latest report."""
         queue = self.definition.queue
         report = self.activity.report
-        if self.leave_by is not None and queue and queue.kind is QueueKind.RQ and report:
+        if self.leave_by is not None and queue and queue.library.may_miss_signal and report:
             self.signal_watch.read(report, now)
 
     def guess_definition(self, target: Target) -> None:

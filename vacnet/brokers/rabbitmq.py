@@ -26,7 +26,7 @@ from vacnet.agent.workers.news import QueueCounters
 from vacnet.brokers.connections import WRONG_PASSWORD, Link
 from vacnet.brokers.counts import COUNTER_MAX, Client, Count
 from vacnet.brokers.web import Endpoint
-from vacnet.config.queue import USUAL_NAMES, Queue, QueueKind, Server
+from vacnet.config.queue import USUAL_NAMES, Queue, Server
 from vacnet.machines.driver import UnavailableError
 
 CLOSE_SECONDS = 0.5
@@ -97,9 +97,10 @@ class RabbitClient(Client):
     """A `Client` for all kinds of queues on RabbitMQ."""
 
     def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
-        self._kind = queue.kind
+        self._mixes_delayed_jobs = queue.library.holds_delayed_jobs and not queue.library.delay_queue_suffix
         self._names = queue.names()
-        self._delay_names = [f"{name}.DQ" for name in self._names if queue.kind is QueueKind.DRAMATIQ]
+        suffix = queue.library.delay_queue_suffix
+        self._delay_names = [name + suffix for name in self._names if suffix]
         self._link = Link(server, ca_file)
         self._api = (
             _Management(queue.management_of(server), server, ca_file) if queue.management_url else None
@@ -124,8 +125,8 @@ class RabbitClient(Client):
         has_moved |= self._handled is not None and handled > self._handled
         self._handled = handled
         running = self._total({name: one.messages_unacknowledged for name, one in found.items()})
-        # All that Celery's workers hold may be tasks for a later time.
-        running = min(running, 1) if self._kind is QueueKind.CELERY else running
+        # Without a queue of their own for delayed jobs, all that workers hold may be for a later time.
+        running = min(running, 1) if self._mixes_delayed_jobs else running
         own = {name: found[name] for name in self._names if name in found}
         acknowledged = sum(one.message_stats.ack for one in own.values())  # some workers acknowledge nothing
         counters = QueueCounters(min(acknowledged, COUNTER_MAX)) if acknowledged > 0 else None

@@ -21,12 +21,13 @@ from redis.exceptions import RedisError, ResponseError
 from vacnet.agent.workers.news import QueueCounters
 from vacnet.brokers.connections import TooLargeError
 from vacnet.brokers.counts import Client, Count
-from vacnet.brokers.redis_ages import AGES, Ends
+from vacnet.brokers.libraries.parts import parts_of
+from vacnet.brokers.redis_ages import Ends
 from vacnet.brokers.redis_connection import Command, refusal
-from vacnet.brokers.redis_layouts import LAYOUTS
 from vacnet.brokers.redis_pipeline import RedisPipeline, shared_pipeline
 from vacnet.brokers.redis_summaries import UNREAD_SECONDS
-from vacnet.config.queue import Queue, QueueKind, Server
+from vacnet.config.libraries.kinds import QueueKind
+from vacnet.config.queue import Queue, Server
 from vacnet.machines.driver import UnavailableError
 
 
@@ -62,10 +63,11 @@ class RedisClient(Client):
         self._server = server
         self._ca_file = ca_file
         self._pipeline: RedisPipeline | None = None
-        self._layout = LAYOUTS[queue.kind](queue, server, self._run)
+        parts = parts_of(queue.kind)
+        self._layout = parts.layout(queue, server, self._run)
         self._lists = self._layout.lists()
         self._entrances = self._layout.entrances()
-        self._ages = AGES[queue.kind](self._run, self._layout.prefix, queue.names())
+        self._ages = parts.ages(self._run, self._layout.prefix, queue.names())
         self._has_equal_jobs = queue.kind is QueueKind.LIST
         """Whether a new job may look like one that was seen before."""
         self._counters: QueueCounters | None = None
@@ -147,7 +149,7 @@ class RedisClient(Client):
 
     async def _read_lists(self) -> tuple[dict[str, int], bool]:
         """Return their lengths, and whether any was written since the last time."""
-        # Celery has many lists, and one command shows that all are empty.
+        # A queue may have many lists, and one command shows that all are empty.
         if self.is_shared and len(self._lists) > 1 and await self._run(("EXISTS", *self._lists)) == [0]:
             replies: list[Any] = [0] * len(self._lists)
         else:

@@ -13,9 +13,9 @@ from redis.exceptions import ResponseError
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.brokers.connections import explain
 from vacnet.brokers.counts import QueueName
+from vacnet.brokers.libraries.parts import parts_of
 from vacnet.brokers.rabbitmq import RabbitClient
 from vacnet.brokers.redis_connection import RedisConnection
-from vacnet.brokers.redis_layouts import LAYOUTS
 from vacnet.brokers.redis_sentinel import make_link
 from vacnet.config.queue import NAME_BYTES_MAX, USUAL_NAMES, Queue, Server, Service
 from vacnet.drivers.base import HangSafeReader
@@ -59,9 +59,9 @@ async def _search_redis(
 ) -> set[QueueName]:
     link = await HangSafeReader().run(_CERTIFICATES, partial(make_link, server, ca_file))
     redis = RedisConnection(link, int(server.database))
-    layout = LAYOUTS[queue.kind](queue, server, redis.run)
-    usual = LAYOUTS[queue.kind](replace(queue, name=USUAL_NAMES), server, redis.run).lists()
-    counted = {key for one in known for key in LAYOUTS[one.kind](one, server, redis.run).lists()}
+    layout = parts_of(queue.kind).layout(queue, server, redis.run)
+    usual = parts_of(queue.kind).layout(replace(queue, name=USUAL_NAMES), server, redis.run).lists()
+    counted = {key for one in known for key in parts_of(one.kind).layout(one, server, redis.run).lists()}
     found = set()
     try:
         keys = [key for key in dict.fromkeys((*usual, *await _scan_lists(redis))) if key not in counted]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from vacnet.config.libraries.kinds import LIBRARIES
 from vacnet.config.model import Target
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import read_variables
@@ -17,7 +18,7 @@ _CHOOSES_CODE = re.compile(
     PATH | HOME | XDG_\w+ | TMPDIR | SHELL | PAGER | EDITOR
     | LD_\w+ | GCONV_PATH | LOCPATH | GLIBC_TUNABLES | OPENSSL_\w+ | KRB5_CONFIG
     | ENV | BASH\w* | SHELLOPTS | PS4 | IFS | CDPATH | ZDOTDIR
-    | PYTHON\w+ | DJANGO_SETTINGS_MODULE | CELERY_(APP|CONFIG_MODULE|LOADER)
+    | PYTHON\w+ | DJANGO_SETTINGS_MODULE
     | PERL\w+ | RUBY\w+ | GEM_\w+ | BUNDLE_\w+ | NODE_(OPTIONS|PATH) | PHPRC | PHP_INI_SCAN_DIR | LUA_\w+
     | CLASSPATH | JAVA_HOME | \w*JAVA_(TOOL_)?OPT(ION)?S
     | PSQLRC | PSQL_\w+ | KUBECONFIG | AWS_(CONFIG_FILE|SHARED_CREDENTIALS_FILE|PAGER) | DOCKER_CONFIG
@@ -25,6 +26,7 @@ _CHOOSES_CODE = re.compile(
     """,
     re.VERBOSE,
 )
+_OF_LIBRARIES = {name for library in LIBRARIES.values() for name in library.code_variables}
 
 
 def read_work_variables(target: Target) -> dict[str, str]:
@@ -39,7 +41,7 @@ def read_work_variables(target: Target) -> dict[str, str]:
             remedy = "set it in environment_file or environment, or remove it from work_variables"
             raise UnavailableError("variable.not-set", f"{name} in work_variables has no value", remedy)
         is_written_in_settings = name in target.environment and "$" not in target.environment[name]
-        if _CHOOSES_CODE.fullmatch(name) and not is_written_in_settings:
+        if (_CHOOSES_CODE.fullmatch(name) or name in _OF_LIBRARIES) and not is_written_in_settings:
             text = f"{name} in work_variables would let the environment file run code as the factory's user"
             remedy = "write its value into environment, without $, or remove it from work_variables"
             raise UnavailableError("variable.chooses-code", text, remedy)

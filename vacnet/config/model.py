@@ -406,8 +406,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def hides_running_jobs(self) -> bool:
-        """Whether its workers may run jobs that its queue has forgotten, as Celery's do by default."""
-        return self.queue is not None and self.queue.kind == "celery"
+        """Whether its workers may run jobs that its queue has forgotten."""
+        return self.queue is not None and self.queue.library.hides_running_jobs
 
     @property
     def runs_as_is(self) -> bool:

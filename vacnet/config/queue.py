@@ -12,6 +12,8 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from vacnet.config import postgresql_address, values
+from vacnet.config.libraries.kinds import LIBRARIES, QueueKind
+from vacnet.config.libraries.library import NO_LIBRARY, Library
 from vacnet.config.values import Check, RefusedError, RefusedPartError
 from vacnet.config.variables import expand
 
@@ -19,22 +21,8 @@ NAMES_MAX = 64
 NAME_BYTES_MAX = 250
 _HIDDEN = "***"
 _LONE_LOGIN = r"://([^:/@]+)@"
-"""A password for Sidekiq 7 and newer, and a user for all others."""
+"""A user for most libraries, and a password for some."""
 _ALTERNATIVE = re.compile(r";\s*(?=[a-z+]+://)")
-
-
-class QueueKind(enum.StrEnum):
-    """What keeps the jobs."""
-
-    CELERY = "celery"
-    RQ = "rq"
-    DRAMATIQ = "dramatiq"
-    SIDEKIQ = "sidekiq"
-    BULLMQ = "bullmq"
-    LIST = "list"
-    RABBITMQ = "rabbitmq"
-    POSTGRESQL = "postgresql"
-    HTTP = "http"
 
 
 class Service(enum.StrEnum):
@@ -51,29 +39,29 @@ _SENTINEL_KEYS = ("master_name", "sentinel_user", "sentinel_password", "sentinel
 
 
 class _Rules(msgspec.Struct, frozen=True):
-    services: tuple[Service, ...] = (Service.REDIS,)
-    keys: tuple[str, ...] = ("name", "prefix")
+    services: tuple[Service, ...]
+    keys: tuple[str, ...]
     """Besides `kind`, `url` and those for Sentinel."""
-    usual_name: str = ""
 
     @property
     def all_keys(self) -> tuple[str, ...]:
         return ("kind", "url", *self.keys, *(_SENTINEL_KEYS if Service.REDIS in self.services else ()))
 
 
-_BOTH = (Service.REDIS, Service.AMQP)
+def _rules_of(library: Library) -> _Rules:
+    if library.runs_on_rabbitmq:
+        return _Rules((Service.REDIS, Service.AMQP), (*library.keys, "management_url"))
+    return _Rules((Service.REDIS,), library.keys)
+
+
 _RULES = {
-    QueueKind.CELERY: _Rules(_BOTH, ("name", "prefix", "sep", "management_url"), "celery"),
-    QueueKind.RQ: _Rules(usual_name="default"),
-    QueueKind.DRAMATIQ: _Rules(_BOTH, ("name", "prefix", "management_url"), "default"),
-    QueueKind.SIDEKIQ: _Rules(usual_name="default"),
-    QueueKind.BULLMQ: _Rules(),
-    QueueKind.LIST: _Rules(keys=("name",)),
+    **{kind: _rules_of(library) for kind, library in LIBRARIES.items()},
+    QueueKind.LIST: _Rules((Service.REDIS,), ("name",)),
     QueueKind.RABBITMQ: _Rules((Service.AMQP,), ("name", "management_url")),
     QueueKind.POSTGRESQL: _Rules((Service.POSTGRESQL,), ("query",)),
     QueueKind.HTTP: _Rules((Service.HTTP,), ("waiting", "running", "token")),
 }
-USUAL_NAMES = tuple(sorted({rules.usual_name for rules in _RULES.values()} - {""}))
+USUAL_NAMES = tuple(sorted({library.usual_name for library in LIBRARIES.values()} - {""}))
 
 
 class Queue(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,7 +73,7 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
     prefix: str = ""
     """What the keys in Redis begin with, if the application has changed that."""
     sep: str = ""
-    """What Celery puts between the name and the priority in its keys, if the application has changed that."""
+    """What stands between the name and the priority in its keys, if the application has changed that."""
     master_name: str = ""
     """The name by which the Sentinels in `url` know the master."""
     sentinel_user: str = ""
@@ -100,6 +88,10 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
     token: str = ""
     query: str = ""
     """SQL that returns the counts. It has no variables, because SQL has its own uses for `$`."""
+
+    @property
+    def library(self) -> Library:
+        return LIBRARIES.get(self.kind, NO_LIBRARY)
 
     def as_table(self) -> dict[str, object]:
         """Return the keys that are set."""
@@ -141,9 +133,9 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
 
     def _as_library(self, server: "Server") -> "Server":
         """Apply what only this kind's library reads into an address."""
-        if self.kind is QueueKind.CELERY and server.service is Service.REDIS and not server.socket:
+        if self.library.ssl_options_enable_tls and server.service is Service.REDIS and not server.socket:
             return replace(server, has_tls=server.has_tls or bool(server.tls_options))
-        if self.kind is QueueKind.SIDEKIQ and not server.password and re.search(_LONE_LOGIN, server.url):
+        if self.library.lone_login_is_password and not server.password and re.search(_LONE_LOGIN, server.url):
             return replace(server, user="", password=server.user)
         return server
 
@@ -196,7 +188,7 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
             for form in (r"://[^:/]*:(.*)@", r"[?&]\w*(?:password|token|key|secret)=([^&]*)")
             for one in re.findall(form, url)
         ]
-        found += re.findall(_LONE_LOGIN, self.url) if self.kind is QueueKind.SIDEKIQ else ()
+        found += re.findall(_LONE_LOGIN, self.url) if self.library.lone_login_is_password else ()
         found += (self.token, self.sentinel_password)
         written = {one for one in found if not re.fullmatch(r"|\$\w+|\$\{\w+\}", one)}
         return written | set(map(unquote, written))
@@ -354,15 +346,14 @@ def _convert(table: object) -> Queue | None:
     if not _KIND.accepts(table["kind"]):
         raise RefusedPartError("item", table["kind"], _KIND.expected)
     kind = QueueKind(table["kind"])
-    rules = _RULES[kind]
-    known = rules.all_keys
+    known = _RULES[kind].all_keys
     for key, value in table.items():
         if key not in known:
             raise RefusedPartError("name", key, f"a key of the kind {kind} ({', '.join(known)})")
         check = _CHECKS.get(key, _TEXT)
         if not all(map(check.accepts, value if key == "name" and isinstance(value, list) else [value])):
             raise RefusedPartError("value", key, check.expected)
-    name = table.get("name", rules.usual_name or [])
+    name = table.get("name", LIBRARIES.get(kind, NO_LIBRARY).usual_name or [])
     queue = Queue(**{"url": "", **table, "kind": kind, "name": (name,) if type(name) is str else tuple(name)})
     queue = replace(queue, query=queue.query.replace("\r\n", "\n"))
     try:
@@ -387,5 +378,5 @@ def _check_what_is_written(queue: Queue) -> None:
 
 
 QUEUE = values.secret(Check("a valid queue", _convert)).called(
-    'a table such as `{ kind = "celery", url = "${BROKER_URL}" }`'
+    f'a table such as `{{ kind = "celery", url = "${{BROKER_URL}}" }}`; `kind` is {_KIND.summary}'
 )

@@ -13,8 +13,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from shlex import quote
 
-from msgspec.structs import replace
-
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.site import Settings
 from vacnet.host.control_socket import SocketFileError, refuse_if_taken
@@ -31,13 +29,6 @@ def at_setting(
 ) -> FileProblem:
     """Attach a problem to the line of a setting, or to `default` if the files do not have the setting."""
     return FileProblem.at(settings.places.get(key) or default or Place("built-in"), key, problem, fatal=fatal)
-
-
-def with_effect(problem: Problem, effect: str) -> Problem:
-    """Add what happens until the problem is fixed, after its remedy."""
-    return replace(
-        problem, remedy="; ".join(filter(None, (problem.remedy, f"until this is fixed, {effect}")))
-    )
 
 
 def startup_obstacles(settings: Settings) -> Iterator[FileProblem]:

@@ -49,7 +49,6 @@ from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.timer import Timer
 from vacnet.agent.workers.news import REPORT_SECONDS, Results, WorkerReport, WorkersReported
 from vacnet.config.model import Proof, Target
-from vacnet.config.queue import QueueKind
 from vacnet.decide.host_failures import Suspicion
 from vacnet.decide.rollout import RolloutStart
 from vacnet.decide.use_ledger import UseLedger
@@ -67,7 +66,6 @@ ASK_SECONDS = 0.1
 WALL_SECONDS = 1_700_000_000
 """Unix time at the start of a run."""
 REBOOTED = "host rebooted"
-REPORTING_KINDS = {QueueKind.CELERY, QueueKind.RQ}
 REPORT_PERIODS = 0.4
 """Reports are read after this part of a long `work_seconds`, which keeps runs of days short."""
 
@@ -306,7 +304,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
 
     def read_reports(self, target: Target) -> None:
         """Tell the agent regularly what a target's workers do, if they report it, until none is left."""
-        reports_jobs = target.is_long_running and target.queue and target.queue.kind in REPORTING_KINDS
+        reports_jobs = target.is_long_running and target.queue and target.queue.library.reports_done_jobs
         if reports_jobs and target.name not in self.reporting:
             self.reporting.add(target.name)
             self._report_later(target.name, max(REPORT_SECONDS, REPORT_PERIODS * target.work_seconds))

@@ -36,7 +36,7 @@ def decoded(monkeypatch):
 @pytest.fixture
 def connected(asker, redis, monkeypatch):
     """Return a function that makes queues named q0, q1 and so on, and polls them once."""
-    monkeypatch.setattr("vacnet.brokers.redis_layouts._UNUSED_SECONDS", 0.0)  # so that each poll reads
+    monkeypatch.setattr("vacnet.brokers.libraries.celery._UNUSED_SECONDS", 0.0)  # so that each poll reads
 
     async def make(kind, *, may_share=True):
         queues = [asker(kind, redis.url, name=f"q{number}") for number in range(TARGETS)]

@@ -11,7 +11,8 @@ from tests.integration.queues.brokers import Redis
 from tests.integration.queues.reporting import NAME, in_host
 from tests.integration.queues.test_redis import PROGRAMS, RIGHTS, add_user, tls_url
 from vacnet.agent.workers.news import Results, WorkerReport
-from vacnet.brokers.workers import celery, registries, source, subscription
+from vacnet.brokers.libraries import celery, sidekiq
+from vacnet.brokers.workers import source, subscription
 from vacnet.cli.checks.queues import QueueChecks
 
 pytestmark = [pytest.mark.engine("redis"), pytest.mark.engine("workers"), pytest.mark.slow]
@@ -25,7 +26,7 @@ HOUR = 3600
 def _short_times(monkeypatch):
     monkeypatch.setattr(celery, "SILENT_SECONDS", 0.0)
     monkeypatch.setattr(celery, "HELD_SECONDS", 0.0)
-    monkeypatch.setattr(registries, "BEAT_SECONDS_MAX", 7.0)
+    monkeypatch.setattr(sidekiq, "BEAT_SECONDS_MAX", 7.0)
 
 
 async def checked(host):

@@ -11,7 +11,7 @@ import pytest
 from tests.integration.queues.brokers import PASSWORD, Redis
 from vacnet.brokers.connections import BYTES_MAX
 from vacnet.brokers.counts import Count
-from vacnet.brokers.redis_layouts import Celery
+from vacnet.brokers.libraries.celery import CeleryLayout
 from vacnet.fetch.fetcher import tls_context
 
 pytestmark = pytest.mark.engine("redis")
@@ -297,7 +297,7 @@ async def test_a_job_that_the_last_worker_took_at_once_is_seen_when_the_queue_be
 async def test_a_job_that_arrives_during_the_first_poll_after_a_failure_is_announced(
     queue, redis, monkeypatch
 ):
-    count = Celery.count
+    count = CeleryLayout.count
 
     async def count_after_a_job_has_arrived(*arguments):
         redis.run("lpush", "jobs", "job")
@@ -307,7 +307,7 @@ async def test_a_job_that_arrives_during_the_first_poll_after_a_failure_is_annou
     redis.stop()
     await jobs.failure()
     redis.start()
-    monkeypatch.setattr(Celery, "count", count_after_a_job_has_arrived)
+    monkeypatch.setattr(CeleryLayout, "count", count_after_a_job_has_arrived)
     assert await jobs.count() == Count(0, 0)
     await jobs.changed()
 

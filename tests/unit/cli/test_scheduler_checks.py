@@ -5,7 +5,7 @@ import pytest
 from tests import wording
 from tests.builders import make_settings
 from tests.unit.cli.test_settings_checks import PROCESS, check
-from vacnet.cli.checks.schedulers import check_schedulers
+from vacnet.cli.checks.commands import check_commands
 
 __all__ = ["check"]
 QUEUE = "queue = { kind = 'celery', url = 'redis://broker' }\n"
@@ -15,7 +15,7 @@ BEAT = "celery -A shop worker -B"
 
 def problems(command, lines=QUEUE, share=1):
     target = f'[targets.shop]\ntarget_share = {share}\ncommand = "{command}"\n{lines}'
-    return list(check_schedulers(make_settings(target)))
+    return list(check_commands(make_settings(target)))
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ import msgspec
 
 from vacnet.agent.long_running.evidence import HostEvidence, SpaceEvidence
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.workers.flags import explains_no_reports
 from vacnet.agent.workers.news import Results, WorkerReport
+from vacnet.config.libraries.recognise import explains_no_reports
 from vacnet.decide.rollout import LASTING_SECONDS
 from vacnet.gossip.evidence_rows import Concern
 
@@ -63,9 +63,7 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
         if worker.activity.running is None:
             old = self.space.old
             is_expected = old.did_report and old.silent <= old.reporting
-            is_excused = (
-                explains_no_reports(worker.definition.command_line) and not worker.activity.has_reported
-            )
+            is_excused = explains_no_reports(worker.definition) and not worker.activity.has_reported
             return Concern.NO_REPORT if is_expected and not is_excused else Concern.NONE
         return Concern.NO_JOBS if self._is_passed_over(worker, old_jobs_before) else Concern.NONE
 

@@ -22,8 +22,8 @@ from vacnet.agent.long_running.own_part import choose, own_cut
 from vacnet.agent.long_running.plan import Cut, Plan, Why, over_cap
 from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.workers.flags import explains_no_reports
 from vacnet.api.rules import Rule
+from vacnet.config.libraries.recognise import explains_no_reports
 from vacnet.decide import tickets
 from vacnet.gossip.evidence_rows import Concern
 
@@ -217,6 +217,6 @@ class Leaving(msgspec.Struct):
         self.target.local.ask_to_leave(machine, self.now)
         self.target.space.mark_changed()
         self.due = self.now
-        is_heard = machine.activity.has_reported or explains_no_reports(machine.definition.command_line)
+        is_heard = machine.activity.has_reported or explains_no_reports(machine.definition)
         hangs = not is_heard and self.target.watch.is_readable
         return AskToLeave(machine.uuid, self.now, "", reason, by_signal=True, hangs_at_start=hangs)

@@ -1,4 +1,4 @@
-"""Notices an RQ worker that has missed its stop signal. Other workers may finish jobs fetched earlier."""
+"""Notices a worker that has missed its stop signal, if its library `may_miss_signal`."""
 
 from __future__ import annotations
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 
 import msgspec
 from msgspec.structs import replace
@@ -16,12 +15,12 @@ from vacnet.agent.workers.activity import Waiting
 from vacnet.agent.workers.news import QueueCounters, WorkerReport, WorkersReported
 from vacnet.agent.workers.replacements import Replacements
 from vacnet.agent.workers.throughput import Throughput
+from vacnet.config.libraries.recognise import is_silent_while_busy
 from vacnet.gossip.rows import TargetRow
 from vacnet.gossip.worker_rows import Jobs
 
 VALID_SECONDS_MIN = 15.0
 """Reports count for so long, or for as long as an answer of the queue."""
-_SOLO = re.compile(r"(-P\s*|--pool[=\s]+)solo\b")
 
 
 class WorkerWatch(msgspec.Struct):
@@ -139,8 +138,8 @@ class WorkerWatch(msgspec.Struct):
 
 
 def _understood(report: WorkerReport | None, machine: OwnMachine) -> WorkerReport | None:
-    """Celery's `-P solo` is silent while it runs a job."""
-    if report and report.is_silent and _SOLO.search(" ".join(machine.definition.command_line)):
+    """Some workers send no reports while they run a job."""
+    if report and report.is_silent and is_silent_while_busy(machine.definition):
         return replace(report, is_silent=False, running=1)
     return report
 

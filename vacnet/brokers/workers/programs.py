@@ -9,14 +9,13 @@ import msgspec
 
 from vacnet.agent.workers.news import Results
 from vacnet.config.model import Target
-from vacnet.config.queue import Queue, QueueKind
-
-_KINDS = frozenset({QueueKind.CELERY, QueueKind.RQ, QueueKind.SIDEKIQ})
+from vacnet.config.queue import Queue
 
 
 def queue_with_reports(target: Target) -> Queue | None:
     """Return the target's queue if its workers report, provided that their broker is Redis."""
-    return target.queue if target.is_long_running and target.queue and target.queue.kind in _KINDS else None
+    queue = target.queue
+    return queue if target.is_long_running and queue and queue.library.has_reports else None
 
 
 def add_up(before: Results | None, new: Results) -> Results:

@@ -67,7 +67,7 @@ class Source(ABC):
     async def _read(self, machines: Machines) -> Reading:
         """Connect if necessary, and ask."""
 
-    def take_results(self, uuid: str) -> Results | None:  # noqa: ARG002 (only Celery has such results)
+    def take_results(self, uuid: str) -> Results | None:  # noqa: ARG002 (most have no such results)
         """Return a machine's results since the last call, if its programs do not count them themselves."""
         return None
 

@@ -17,9 +17,9 @@ from vacnet.drivers import gpus
 from vacnet.drivers.base import RefusalError, is_installed
 from vacnet.drivers.docker.client import DockerClient
 from vacnet.drivers.process.gpus import usable_gpus
-from vacnet.host.checks import at_setting, with_effect
+from vacnet.host.checks import at_setting
 from vacnet.machines.driver import UnavailableError
-from vacnet.problems import Problem
+from vacnet.problems import Problem, with_effect
 
 _NO_START = "this target's machines will not start here"
 _TOOLKIT = ("nvidia-container-runtime-hook", "nvidia-cdi-hook", "nvidia-ctk")

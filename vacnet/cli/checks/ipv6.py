@@ -13,7 +13,8 @@ from vacnet.console.doctor import warning
 from vacnet.console.health import Finding
 from vacnet.drivers.libvirt.driver import LibvirtDriver, is_system_libvirt
 from vacnet.drivers.libvirt.ipv6_host import find_missing_route, find_obstacle, host_addresses
-from vacnet.host.checks import at_setting, with_effect
+from vacnet.host.checks import at_setting
+from vacnet.problems import with_effect
 
 KEY = "runtimes.libvirt.ipv6"
 NFT_SECONDS = 10.0

@@ -20,10 +20,10 @@ from vacnet.drivers.docker.pull import image_reference
 from vacnet.drivers.docker.start import remaps_users, user_number
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import TURNED_OFF, missing_sandbox
-from vacnet.host.checks import at_setting, with_effect
+from vacnet.host.checks import at_setting
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import exists
-from vacnet.problems import Problem
+from vacnet.problems import Problem, with_effect
 
 ENGINE_SOCKETS = ("/run/docker.sock", "/run/podman/podman.sock", "/run/containerd/containerd.sock")
 """Where engines usually listen. A machine can use them even if the factory does not."""

@@ -12,10 +12,9 @@ from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.host import check_host_mounts, host_mounts
 from vacnet.drivers.process import prepare, sandbox
-from vacnet.host.checks import with_effect
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import machine_paths
-from vacnet.problems import Problem
+from vacnet.problems import Problem, with_effect
 
 _SOCKETS = (*ENGINE_SOCKETS, "/run/libvirt/libvirt-sock")
 

@@ -16,9 +16,9 @@ from vacnet.drivers.apptainer.images import pulled_file, remote_image
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.process.prepare import Capabilities
 from vacnet.fetch.user_data import local_path
-from vacnet.host.checks import check_open_secret, with_effect
+from vacnet.host.checks import check_open_secret
 from vacnet.machines.environment import Launch, load_file, read_launch
-from vacnet.problems import Problem, ProblemError
+from vacnet.problems import Problem, ProblemError, with_effect
 
 Found = tuple[str, Problem]
 """An option, which is empty for the target as a whole, and what is wrong with it."""

@@ -11,15 +11,16 @@ from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.brokers.command import JobCounter
 from vacnet.brokers.counter import QueueCounter
 from vacnet.cli.checks.similar_queues import Counted, find_uncounted
-from vacnet.cli.checks.worker_flags import UNSEEN, check_flags
+from vacnet.cli.checks.worker_flags import check_flags
+from vacnet.config.libraries.kinds import QueueKind
+from vacnet.config.libraries.library import UNSEEN
 from vacnet.config.model import Target
-from vacnet.config.queue import Queue, QueueKind, Server, Service
+from vacnet.config.queue import Queue, Server, Service
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
-from vacnet.host.checks import with_effect
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import read_launch
-from vacnet.problems import Problem, ProblemError
+from vacnet.problems import Problem, ProblemError, with_effect
 from vacnet.tasks import Tasks
 
 Found = tuple[str, Problem]
@@ -32,7 +33,7 @@ class QueueChecks:
     def __init__(self, ca_file: str) -> None:
         self._ca_file = ca_file
         self._counted: dict[str, Counted] = {}
-        self._listening = Tasks[tuple[str, str], Problem | None]()
+        self._listening = Tasks[tuple[QueueKind, str, str], Problem | None]()
 
     async def check(self, target: Target) -> list[Found]:
         found = await _check_worker(target, target.queue) if target.queue else []
@@ -67,20 +68,21 @@ class QueueChecks:
             with suppress(TimeoutError):
                 async with asyncio.timeout(TIMEOUT_SECONDS):
                     problems += filter(None, [await why_rows_hidden(failover.queue, self._ca_file)])
-        return problems + await self._check_celery(target, failover.queue, failover.in_use.server)
+        return problems + await self._ask_library(target, failover.queue, failover.in_use.server)
 
-    async def _check_celery(self, target: Target, queue: Queue, server: Server) -> list[Problem]:
-        if not (queue.kind is QueueKind.CELERY and server.service is Service.REDIS):
+    async def _ask_library(self, target: Target, queue: Queue, server: Server) -> list[Problem]:
+        if server.service is not Service.REDIS:
             return []
-        from vacnet.brokers.workers import celery_check  # most sites need no client of Redis
+        from vacnet.brokers.libraries.parts import parts_of  # most sites need no client of Redis
 
-        hidden = await celery_check.why_priorities_hidden(queue, server, self._ca_file)
-        problems = [hidden] if hidden else []
-        listen = partial(celery_check.why_unheard, queue, server, self._ca_file)
-        if target.is_long_running and (
-            unheard := await self._listening.run((server.url, queue.prefix), listen)
-        ):
-            problems.append(with_effect(unheard, UNSEEN))
+        parts = parts_of(queue.kind)
+        problems = []
+        if parts.why_uncounted and (hidden := await parts.why_uncounted(queue, server, self._ca_file)):
+            problems.append(hidden)
+        if parts.why_unheard and target.is_long_running:
+            listen = partial(parts.why_unheard, queue, server, self._ca_file)
+            if unheard := await self._listening.run((queue.kind, server.url, queue.prefix), listen):
+                problems.append(with_effect(unheard, UNSEEN))
         return problems
 
     async def find_uncounted(self, targets: Sequence[Target]) -> list[tuple[Target, Problem]]:
@@ -108,7 +110,7 @@ async def _check_worker(target: Target, queue: Queue) -> list[Found]:
 
 def _check_delayed_jobs(target: Target, queue: Queue) -> Iterator[Problem]:
     """AMQP tells neither what a worker holds, nor the type of a queue."""
-    holds_jobs = queue.kind in {QueueKind.CELERY, QueueKind.DRAMATIQ} and queue.is_on_rabbitmq
+    holds_jobs = queue.library.holds_delayed_jobs and queue.is_on_rabbitmq
     keeps_worker = target.min_machines_running or target.spare_machines
     if holds_jobs and target.is_long_running and not (queue.management_url or keeps_worker):
         text = (

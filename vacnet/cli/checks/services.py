@@ -17,8 +17,8 @@ from vacnet.console.health import Finding
 from vacnet.drivers.process import processes
 from vacnet.drivers.process.hosts_file import HOSTS, addresses_in
 from vacnet.drivers.process.services.host import find_problems
-from vacnet.host.checks import at_setting, with_effect
-from vacnet.problems import Problem
+from vacnet.host.checks import at_setting
+from vacnet.problems import Problem, with_effect
 
 
 def check_services(settings: Settings) -> Iterator[FileProblem]:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from vacnet.accounting.spool import check_benchmark
 from vacnet.cli.checks.capabilities import capabilities_for
+from vacnet.cli.checks.commands import check_commands
 from vacnet.cli.checks.environment_files import check_environment_file
 from vacnet.cli.checks.gpus import check_gpus
 from vacnet.cli.checks.ipv6 import check_ipv6
@@ -28,7 +29,6 @@ from vacnet.cli.checks.programs import check_program
 from vacnet.cli.checks.project import project_problems
 from vacnet.cli.checks.queues import QueueChecks
 from vacnet.cli.checks.reserve import check_reserve
-from vacnet.cli.checks.schedulers import check_schedulers
 from vacnet.cli.checks.secrets import check_secrets
 from vacnet.cli.checks.services import check_services
 from vacnet.cli.checks.shares import check_shares
@@ -59,7 +59,7 @@ from vacnet.fetch.image_checks import inspect_image
 from vacnet.fetch.user_data import is_local, local_path, read_local
 from vacnet.fetch.writers import check_writers
 from vacnet.gossip.security import cipher_problem
-from vacnet.host.checks import at_setting, check_open_secret, startup_obstacles, with_effect
+from vacnet.host.checks import at_setting, check_open_secret, startup_obstacles
 from vacnet.host.load_config import LoadedConfig
 from vacnet.host.settings import MORE_FILES, factory_resources
 from vacnet.machines import user_data
@@ -67,7 +67,7 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import has_launch
 from vacnet.machines.metadata_pages import SITE_BYTES_MAX
 from vacnet.machines.spec import OWN_USER_MODELS, BadNameError, machine_name, split_node_name
-from vacnet.problems import Problem
+from vacnet.problems import Problem, with_effect
 from vacnet.quantities import plural
 from vacnet.view.reasons import why_too_large
 
@@ -464,7 +464,7 @@ _CHECKS: _Checks = (
     _check_ca_file,
     check_reserve,
     check_shares,
-    check_schedulers,
+    check_commands,
     _check_pipes,
     lambda settings: _check_sources(settings.targets, settings),
     _user_data,

@@ -14,8 +14,10 @@ from msgspec.structs import replace
 
 from vacnet.brokers.counts import Count, QueueName
 from vacnet.brokers.poller import Poller
+from vacnet.config.libraries.kinds import LIBRARIES, QueueKind
+from vacnet.config.libraries.recognise import workers_of
 from vacnet.config.model import Target
-from vacnet.config.queue import USUAL_NAMES, Queue, QueueKind, Server, Service
+from vacnet.config.queue import USUAL_NAMES, Queue, Server, Service
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 from vacnet.quantities import plural
@@ -27,8 +29,6 @@ WATCH_SECONDS = 1.0
 SIMILARITY_MIN = 0.75
 _PARKED = re.compile(r"dead|dl[qx]|fail|error|retry|delay|\.[dx]q$", re.IGNORECASE)
 """In the names of queues whose messages are not meant for a worker."""
-_LISTS_QUEUES = re.compile(r"\bcelery\b.* worker\b.* (?:-Q ?|--queues[= ])([^\s$]+)(?!\S)")
-"""In the command of a Celery worker that serves only the queues that are written there."""
 
 
 class Counted(msgspec.Struct, frozen=True):
@@ -51,11 +51,18 @@ class Counted(msgspec.Struct, frozen=True):
             return False
         if self.similarity(other) >= SIMILARITY_MIN:
             return True
-        if listed := _LISTS_QUEUES.search(" ".join(self.target.command_line)):
-            return other.name in listed[1].strip("'\"").split(",")
-        is_library = self.queue.kind not in {QueueKind.LIST, QueueKind.RABBITMQ}
+        if listed := self._listed_names():
+            return other.name in listed
+        is_library = self.queue.kind in LIBRARIES
         is_same_application = self.server.service is Service.REDIS and other.prefix is None
         return is_library and (is_same_application or other.name in USUAL_NAMES)
+
+    def _listed_names(self) -> set[str]:
+        """Return the queues in the target's command, if its workers serve no others."""
+        workers = workers_of(self.target)
+        names = {name for worker in workers for name in worker.names}
+        is_complete = all(worker.names and not worker.are_names_in_doubt for worker in workers)
+        return names if is_complete and not any("$" in name for name in names) else set()
 
 
 async def find_uncounted(

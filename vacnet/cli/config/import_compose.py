@@ -10,7 +10,6 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from vacnet.agent.workers.flags import lacks_task_events
 from vacnet.cli.checks.mounts import opens_engine
 from vacnet.cli.checks.worker_flags import check_flags
 from vacnet.cli.config.imported import SettingsImported
@@ -23,9 +22,10 @@ from vacnet.config.compose.convert import convert
 from vacnet.config.compose.draft import Draft
 from vacnet.config.compose.project import ComposeError, Project, parse_project
 from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.libraries.recognise import commands_of, find_workers
 from vacnet.config.model import Target
 from vacnet.config.patterns import TARGET_NAME
-from vacnet.config.queue import QUEUE, Queue, QueueKind
+from vacnet.config.queue import QUEUE, Queue
 from vacnet.config.settings import read_settings
 from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
@@ -52,7 +52,7 @@ def import_compose(given: Sequence[Path], to: Path, *, service: str, name: str, 
     texts = {file.with_suffix(".env"): draft.variables_text()} if draft.variables else {}
     has_settings = _check_is_new(name, (*texts, file), to)
     if target := _read_target(name, SourceFile(str(file), draft.settings_text(name).encode()), to):
-        _note_celery_flags(draft, target)
+        _note_flags(draft, target)
     texts[file] = draft.settings_text(name)
     _write_all(texts)
     if as_json:
@@ -110,17 +110,17 @@ def _read_target(name: str, file: SourceFile, to: Path) -> Target | None:
     return next((one for one in parsed.draft.targets if one.name == name), None) if parsed.draft else None
 
 
-def _note_celery_flags(draft: Draft, target: Target) -> None:
+def _note_flags(draft: Draft, target: Target) -> None:
     """Give the advice now, even if `queue` is commented out: a later change replaces all workers."""
     table = draft.proposed("queue")
     queue = QUEUE(table) if table else None
-    if isinstance(queue, Queue) and queue.kind is QueueKind.CELERY:
+    if isinstance(queue, Queue):
         enabled = replace(target, queue=queue, jobs_per_processor=draft.proposed("jobs_per_processor") or 0)
         for problem in check_flags(enabled, queue, Launch(variables=draft.variables)):
             draft.note(("command",), problem.code, problem.text, problem.remedy)
         if queue.expanded(draft.variables).is_on_rabbitmq:
             return
-    if lacks_task_events(target.command_line):
+    if any(worker.lacks_task_events for _, worker in find_workers(commands_of(target, draft.variables))):
         text = "a rollout notices failing tasks only if Celery runs with -E, on Redis"
         remedy = "add -E now, because the old workers need it too"
         draft.note(("command",), "compose.no-task-events", text, remedy)

@@ -8,8 +8,9 @@ from urllib.parse import quote, urlsplit
 
 from vacnet.config.compose.draft import HOST_ONLY, Draft, literal
 from vacnet.config.compose.network import published_address, service_called
+from vacnet.config.libraries.kinds import QueueKind
 from vacnet.config.program import without_password
-from vacnet.config.queue import QUEUE, QueueKind, Server, Service, parse_server
+from vacnet.config.queue import QUEUE, Server, Service, parse_server
 from vacnet.config.values import RefusedError
 
 GUESSED = "compose.queue-guessed"
@@ -32,7 +33,7 @@ def queue_address(draft: Draft, kind: QueueKind, url: str) -> tuple[dict[str, ob
     """Return the keys of `queue` that name the broker, and whether they work already. None if none can."""
     has_sentinels = url.startswith("sentinel://")
     if not QUEUE.accepts(
-        {"kind": kind, "url": literal(url)} | ({"master_name": "any"} if has_sentinels else {})
+        {"kind": kind, "url": literal(url), "name": "any"} | ({"master_name": "any"} if has_sentinels else {})
     ):
         return None
     try:

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.versions import has_run
-from vacnet.agent.workers.flags import lacks_task_events
 from vacnet.api.conditions import Topic
 from vacnet.api.rollouts import NOT_LEAVING, HostRollout, SpaceRollout, TargetRollout
+from vacnet.config.libraries.recognise import lacks_task_events
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.queries.ask_all import ASKED_AT_ONCE, ask_all
 from vacnet.factory.queries.remote import RemoteFactories
@@ -178,7 +178,7 @@ class RolloutQuery(msgspec.Struct):
             problem_on=troubled,
             problem_machine=answers[troubled].machine if troubled else "",
             waits_for=max((row.waits_for for row in counts[0]), default=Concern.NONE).word,
-            lacks_task_events=target is not None and lacks_task_events(target.definition.command_line),
+            lacks_task_events=target is not None and lacks_task_events(target.definition),
             left_on=names_of(
                 one for one, row in rows if row and row.machines_running + row.machines_starting
             ),

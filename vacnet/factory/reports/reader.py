@@ -18,8 +18,9 @@ from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.workers.news import REPORT_SECONDS, WorkersReported
 from vacnet.brokers.counter import QueueVariables
 from vacnet.brokers.workers.programs import Program, Reading, queue_with_reports
+from vacnet.config.libraries.kinds import QueueKind
 from vacnet.config.model import Target
-from vacnet.config.queue import Queue, QueueKind, Server, Service
+from vacnet.config.queue import Queue, Server, Service
 from vacnet.config.sections import FetchSettings
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
@@ -212,12 +213,8 @@ def _by_machine(reading: Reading | None) -> _ByMachine:
 
 def _make_source(queue: Queue, server: Server, ca_file: str) -> Source:
     """This blocks. The imports are late: most sites can save their time and memory."""
-    from vacnet.brokers.workers.celery import CeleryHeartbeats
-    from vacnet.brokers.workers.registries import RqWorkers, SidekiqProcesses
+    from vacnet.brokers.libraries.parts import parts_of
 
-    kinds: dict[QueueKind, Callable[[Queue, Server, str], Source]] = {
-        QueueKind.CELERY: CeleryHeartbeats,
-        QueueKind.RQ: RqWorkers,
-        QueueKind.SIDEKIQ: SidekiqProcesses,
-    }
-    return kinds[queue.kind](queue, server, ca_file)
+    reports = parts_of(queue.kind).reports
+    assert reports  # noqa: S101 (its library has reports, and a test compares the two)
+    return reports(queue, server, ca_file)

@@ -4,7 +4,12 @@ import shlex
 
 import pytest
 
-from vacnet.agent.workers.flags import explains_no_reports, lacks_task_events
+from vacnet.config.libraries.recognise import explains_no_reports, lacks_task_events
+from vacnet.config.model import Target
+
+
+def target(line, **options):
+    return Target(name="shop", command=tuple(shlex.split(line)), **options)
 
 
 @pytest.mark.parametrize(
@@ -23,7 +28,7 @@ from vacnet.agent.workers.flags import explains_no_reports, lacks_task_events
     ],
 )
 def test_flags_that_hide_a_worker(line):
-    assert explains_no_reports(shlex.split(line))
+    assert explains_no_reports(target(line))
 
 
 @pytest.mark.parametrize(
@@ -39,7 +44,7 @@ def test_flags_that_hide_a_worker(line):
     ],
 )
 def test_flags_that_do_not(line):
-    assert not explains_no_reports(shlex.split(line))
+    assert not explains_no_reports(target(line))
 
 
 @pytest.mark.parametrize(
@@ -54,4 +59,4 @@ def test_flags_that_do_not(line):
     ],
 )
 def test_whether_celery_lacks_the_flag_for_the_events_of_tasks(line, is_lacking):
-    assert lacks_task_events(shlex.split(line)) == is_lacking
+    assert lacks_task_events(target(line)) == is_lacking

@@ -1,0 +1,79 @@
+"""RQ, also under Django (`rqworker`) and Flask (`flask rq worker`).
+
+No flag hides a worker: it reports its host name and its process ID whatever its `--name` is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from vacnet.config.command_line import Command, Flags, Syntax
+from vacnet.config.libraries.library import Library, Scheduler, Setup, Worker
+from vacnet.problems import Problem
+
+_WORKER = "rq worker"
+_POOL = "rq worker-pool"
+_WRAPPED = "a subcommand of another program"
+_SWITCHES = "-b/--burst -v/--verbose -q/--quiet"
+_WORKER_SYNTAX = Syntax(
+    switches=f"{_SWITCHES} -s/--with-scheduler -d/--disable-default-exception-handler "
+    "--disable-job-desc-logging",
+    options="-u/--url -n/--name -ds/--dequeue-strategy",
+)
+_POOL_SYNTAX = Syntax(switches=_SWITCHES, options="-u/--url -n/--num-workers")
+_FIXED_NAME = Problem(
+    "queue.fixed-name",
+    "RQ refuses a second worker with the same --name, so this one can neither get help nor be replaced",
+    "remove that flag, or use --name ${VACNET_MACHINE_NAME}",
+)
+
+
+def _read_worker(command: Command) -> Worker | None:
+    if (words := command.after(_POOL)) is not None:
+        return _worker(command, _POOL, _POOL_SYNTAX.parse(words))
+    if (words := command.after(_WORKER, "rqworker")) is None:
+        return None
+    is_wrapped = not command.places_of("rqworker") and all(
+        map(command.is_subcommand, command.places_of("rq"))
+    )
+    return _worker(command, _WRAPPED if is_wrapped else _WORKER, _WORKER_SYNTAX.parse(words))
+
+
+def _worker(command: Command, program: str, flags: Flags) -> Worker:
+    name = flags.value("--name")
+    return Worker(
+        parsed=flags,
+        program=program,
+        url=flags.value("--url") or command.variables.get("RQ_REDIS_URL", ""),
+        names=flags.arguments,
+        # Such a class may keep its jobs under other keys.
+        are_names_in_doubt=flags.has("--queue-class") or "RQ_QUEUE_CLASS" in command.variables,
+        concurrency=flags.value("--num-workers"),
+        mistakes=(_FIXED_NAME,) if name and "$" not in name else (),  # a variable may well differ each time
+    )
+
+
+def _read_scheduler(command: Command) -> Scheduler | None:
+    """`--with-scheduler` makes none: its jobs are counted when they are due, which starts a worker."""
+    return None if command.after("rqscheduler", "rq cron", "rqcron") is None else Scheduler()
+
+
+def _check(setup: Setup) -> Iterator[Problem]:
+    workers = [one for one in setup.workers if one.program == _WORKER]
+    if workers and not any(one.parsed.has("--with-scheduler") for one in workers):
+        text = "delayed jobs and retries are counted when they are due, but this worker never starts them"
+        yield Problem("queue.rq-scheduler", text, "add --with-scheduler")
+
+
+LIBRARY = Library(
+    title="RQ",
+    usual_name="default",
+    usual_prefix="rq",
+    key_variables={"prefix": "RQ_KEY_PREFIX"},
+    has_reports=True,
+    reports_done_jobs=True,
+    may_miss_signal=True,
+    read_worker=_read_worker,
+    read_scheduler=_read_scheduler,
+    check=_check,
+)
