@@ -27,6 +27,9 @@ STOP_SECONDS = 30
 class Daemon:
     """One private engine."""
 
+    # The usual negative value needs CAP_SYS_RESOURCE, which test hosts lack.
+    program: Sequence[str] = ("dockerd", "--oom-score-adjust=0")
+
     def __init__(self, home: Path, options: Sequence[str] = ()) -> None:
         """Keep everything in `home`; `options` are added to the daemon's command."""
         self.home = home
@@ -117,13 +120,12 @@ class Daemon:
 
     def _command(self) -> list[str]:
         return [
-            "dockerd",
+            *self.program,
             f"--data-root={self.home}/data",
             f"--exec-root={self.home}/exec",
             f"--pidfile={self.home}/pid",
             f"--host={self.address}",
             f"--cgroup-parent=/{self.group}",
-            "--oom-score-adjust=0",  # the usual negative value needs CAP_SYS_RESOURCE, which test hosts lack
             *self._options,
         ]
 

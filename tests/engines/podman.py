@@ -35,14 +35,22 @@ def probe_podman() -> str:
 
 
 @contextmanager
-def private_podman(home: Path, inside: Sequence[str] = ("unshare", "--net", "--mount")) -> Iterator[str]:
-    """Run the service with all its files in `home`, and give its address. `inside` isolates it."""
+def private_podman(
+    home: Path, inside: Sequence[str] = ("unshare", "--net", "--mount"), hub: str = ""
+) -> Iterator[str]:
+    """Run the service with all its files in `home`, and give its address.
+
+    `inside` isolates it. `hub` is the address of a registry that stands in for Docker Hub.
+    """
     address, settings = f"unix://{home}/podman.sock", home / "containers.conf"
     settings.write_text(_SETTINGS, encoding="utf-8")
     places = [f"--{name}={home}/{name}" for name in ("root", "runroot", "tmpdir")]
     command = ["podman", *places, "--storage-driver=vfs", "system", "service", "--time=0", address]
     registries = home / "registries.conf"
-    registries.write_text('[[registry]]\nlocation = "127.0.0.1:5000"\ninsecure = true\n', encoding="utf-8")
+    rows = ['location = "127.0.0.1:5000"', *([f'prefix = "docker.io"\nlocation = "{hub}"'] if hub else [])]
+    registries.write_text(
+        "".join(f"[[registry]]\n{row}\ninsecure = true\n" for row in rows), encoding="utf-8"
+    )
     environment = {
         **os.environ,
         "TMPDIR": str(home),  # it leaves a copy of each image that it loads

@@ -14,6 +14,7 @@ from tests.engines.apptainer import PACKAGES as APPTAINER_PACKAGES
 from tests.engines.apptainer import installed_apptainer, probe_apptainer
 from tests.engines.cloud_init import private_cloud_init, probe_cloud_init
 from tests.engines.compose import installed_compose, probe_compose
+from tests.engines.containerd_store import probe_containerd_store, unpacked_docker
 from tests.engines.dockerd import private_docker
 from tests.engines.gitea import installed_gitea, probe_gitea
 from tests.engines.htcondor import probe_htcondor, unpacked_htcondor
@@ -107,6 +108,13 @@ ENGINES: Mapping[str, Engine] = {
             probe=probe_compose,
             packages=("iproute2",),
             start=installed_compose,
+            on_demand=True,
+        ),
+        Engine(
+            name="containerd-store",
+            probe=probe_containerd_store,
+            packages=("docker.io", "iptables", "iproute2"),
+            start=unpacked_docker,
             on_demand=True,
         ),
         Engine(name="curl", probe=probe_curl, packages=("curl",)),

@@ -10,6 +10,10 @@ BWRAP, APPTAINER, DOCKER = (
     pytest.param(name, marks=pytest.mark.engine(name)) for name in ("bwrap", "apptainer", "docker")
 )
 PODMAN = pytest.param("podman", marks=[pytest.mark.engine("podman"), pytest.mark.slow])
+CONTAINERD_STORE = pytest.param(
+    "containerd-store", marks=[pytest.mark.engine("containerd-store"), pytest.mark.slow]
+)
+"""Docker with its newer store of images."""
 ALL = (PLAIN, BWRAP, APPTAINER, DOCKER, PODMAN)
 
 

@@ -51,10 +51,10 @@ def make_engine(root):
     """Make engines that a test may kill."""
     made: list[Daemon] = []
 
-    def make(*options):
+    def make(*options, kind=Daemon):
         home = root / f"docker{len(made)}"
         home.mkdir()
-        made.append(Daemon(home, options))
+        made.append(kind(home, options))
         made[-1].start()
         return made[-1]
 

@@ -5,8 +5,10 @@ from contextlib import ExitStack, closing
 import pytest
 from docker import APIClient
 
+from tests.engines.containerd_store import ContainerdStoreDaemon
+from tests.engines.dockerd import Daemon
 from tests.engines.podman import private_podman
-from tests.integration.as_is.engines import DOCKER, PODMAN
+from tests.integration.as_is.engines import CONTAINERD_STORE, DOCKER, PODMAN
 from tests.integration.docker.test_docker_images import IMAGE, serve  # noqa: F401 (a fixture)
 from tests.integration.docker.test_docker_restart import SETTINGS
 from tests.integration.factory.test_restart import PATIENCE_SECONDS, WORKER
@@ -46,11 +48,21 @@ class Host:
         return {tag for image in self.api.images() for tag in image["RepoTags"] or ()}
 
 
-@pytest.fixture(params=[DOCKER, PODMAN])
-def host(request, root, engine, serve):  # noqa: F811
+@pytest.fixture(params=[DOCKER, CONTAINERD_STORE, PODMAN])
+def store(request):
+    return request.param
+
+
+@pytest.fixture
+def engine(store, make_engine):
+    return make_engine(kind=ContainerdStoreDaemon if store == "containerd-store" else Daemon)
+
+
+@pytest.fixture
+def host(store, root, engine, serve):  # noqa: F811
     with ExitStack() as stack:
         address = engine.address
-        if request.param == "podman":
+        if store == "podman":
             address = stack.enter_context(private_podman(root, engine.inside([])))
         yield Host(address, stack.enter_context(APIClient(address, version="auto")), serve)
 

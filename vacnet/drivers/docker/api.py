@@ -157,6 +157,10 @@ class Api(docker.api.APIClient):
             return None
         return data
 
+    def manifest(self, name: str, credentials: Json) -> None:
+        """Have Docker read an image's manifest from its registry; raise the library's error if it cannot."""
+        self.inspect_distribution(name, credentials or None)  # type: ignore[no-untyped-call] # stubs
+
     def podman_manifest(self, name: str) -> None:
         """Have Podman read an image's manifest from its registry; raise the library's error if it cannot."""
         url = f"{self.base_url}/v4.0.0/libpod/manifests/{quote(name, safe='/:@')}/json"

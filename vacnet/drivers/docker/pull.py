@@ -32,7 +32,7 @@ from vacnet.drivers.docker.client import (
     rate_limit_remedy,
 )
 from vacnet.drivers.docker.credentials import DEFAULT_REGISTRY, credentials_for
-from vacnet.drivers.docker.pulled import PulledImages
+from vacnet.drivers.docker.pulled import PulledImages, was_pulled_as
 from vacnet.machines.driver import PULLING, UnavailableError
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks
@@ -98,6 +98,8 @@ _WRONG_LOGIN = "(incorrect|invalid|wrong) (username|user name|password|credentia
 _DENIED = "unauthorized|authentication required|access denied|denied:|no basic auth|forbidden"
 _UNKNOWN = "manifest.* unknown|not found|no such image|does not exist"
 UNTRUSTED = "x509|certificate"
+_PODMAN_NO_LIST = "single images as manifest lists"
+"""What Podman says after it has fetched the manifest of an OCI image for one architecture."""
 
 
 def pull_remedies(section: str, own_file: str, puller: str) -> dict[str, str]:
@@ -212,11 +214,13 @@ class ImagePulls:
             return
         if earlier := self._tasks.running.get(image):  # it may bring an older version
             await asyncio.wait([earlier])
-        here = await self._inspect(image)
-        # A stranger may have an image on Docker Hub with the name of one that was built here.
-        if not here or not (here.get("RepoDigests") or image_registry(image) != DEFAULT_REGISTRY):
+        if (here := await self._inspect(image)) is None:
             return
         try:
+            # A stranger may have an image on Docker Hub with the name of one that was built here.
+            if image_registry(image) == DEFAULT_REGISTRY and not await self._is_from_hub(image, here):
+                log.info("docker.pull-skipped", image=image)
+                return
             await self._tasks.run(image, lambda: self._pull(image))
         except UnavailableError as error:
             if image_registry(image) not in {DEFAULT_REGISTRY, "localhost"}:
@@ -224,6 +228,49 @@ class ImagePulls:
             problem = error.problem
             built = 'if each host builds the image itself, set pull_policy to "never"'
             raise UnavailableError(problem.code, problem.text, f"{problem.remedy}; {built}") from None
+
+    async def _is_from_hub(self, image: str, here: Mapping[str, Any]) -> bool:
+        """Return whether the image that the engine has under a name is one that Docker Hub has under it.
+
+        That is certain if a factory has pulled it. Otherwise `RepoDigests` must name the repository. Docker's
+        classic store lists a repository there only after a pull or a push. But containerd's store and Podman
+        list one for every tag, also of an image that was built here, so Hub is asked for that digest.
+        """
+        if was_pulled_as(here, image):
+            return True
+        repository = _hub_repository(image)
+        names = [name for name in here.get("RepoDigests") or () if _hub_repository(name) == repository]
+        is_podman = bool(await self._client.ask(lambda api: api.podman))
+        # Only in containerd's store is an image's id the digest of its manifest.
+        if not is_podman and not any(name.endswith(here["Id"]) for name in names):
+            return bool(names)
+        for name in names:
+            if await self._hub_has(image, name, is_podman=is_podman):
+                return True
+        return False
+
+    async def _hub_has(self, image: str, with_digest: str, *, is_podman: bool) -> bool:
+        """Ask Docker Hub for one version of an image; raise UnavailableError if it does not say."""
+        credentials = await self._threads.run(
+            lambda: credentials_for(DEFAULT_REGISTRY, self.settings.auth_file)
+        )
+        try:
+            if is_podman:
+                await self._client.make(lambda api: api.podman_manifest(with_digest))
+            else:
+                await self._client.make(lambda api: api.manifest(with_digest, credentials))
+        except RefusalError as refusal:
+            if _PODMAN_NO_LIST in refusal.message:
+                return True
+            cause = find_pattern(refusal.message, _REMEDIES)
+            if cause == _DENIED:
+                # Hub says so of a repository that does not exist. But Podman may have asked without our
+                # credentials, and a repository that only they open is not a stranger's.
+                return is_podman and bool(credentials)
+            if cause == _UNKNOWN:
+                return False
+            raise UnavailableError(pull_failure(image, refusal.message)) from refusal
+        return True
 
     async def identify(self, image: str) -> bytes:
         """Return a digest of an image; empty if this host lacks it. Its id depends on the image store."""
@@ -336,12 +383,8 @@ async def _why_missing(client: DockerClient, settings: DockerSettings, root_imag
             return _never_pulled(image)
         if await client.ask(lambda api: api.podman):
             return await _why_missing_for_podman(client, image)
-        # The engine asks the registry: "Get image information from the registry" of its API.
         await client.ask(
-            lambda api: api.inspect_distribution(
-                image, credentials_for(registry, settings.auth_file) or None
-            ),  # type: ignore[no-untyped-call] # stubs
-            REGISTRY_SECONDS,
+            lambda api: api.manifest(image, credentials_for(registry, settings.auth_file)), REGISTRY_SECONDS
         )
     except UnavailableError as error:
         return error.problem
@@ -372,6 +415,12 @@ def image_registry(reference: str) -> str:
     first, slash, _ = reference.partition("/")
     is_host = bool(slash) and ("." in first or ":" in first or first == "localhost")
     return first if is_host else DEFAULT_REGISTRY
+
+
+def _hub_repository(reference: str) -> str:
+    """Return a name without tag and digest, in its shortest form if it is on Docker Hub."""
+    repository = re.sub(r"(:[^/@]*)?(@.*)?$", "", reference, count=1)
+    return repository.removeprefix(f"{DEFAULT_REGISTRY}/").removeprefix("library/")
 
 
 def is_digest(reference: str) -> bool:

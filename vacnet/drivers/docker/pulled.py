@@ -82,10 +82,7 @@ class PulledImages:
     def _mark_pulled(self, api: Api, name: str, image: _Image, before: _Image | None) -> None:
         if before and not before.marks:
             return
-        # Engines complete and shorten names in different ways, but leave their last part alone.
-        last = name.rpartition("/")[2]
-        added = image.tags - before.tags if before else image.tags
-        tags = [tag for tag in added if tag.rpartition("/")[2] in {last, f"{last}:latest"}]
+        tags = _tags_for(name, image.tags - before.tags if before else image.tags)
         suffixes = image.suffixes.union(map(image.suffix, tags))
         self._mark(api, image, suffixes or {image.suffix("")})  # a pull by digest adds no tag
 
@@ -139,6 +136,19 @@ class PulledImages:
         if (left := _find(api, image_id)) and not left.tags:  # only a digest still names it
             api.delete_image(image_id)
         log.info("docker.image-removed", image=", ".join(sorted(image.tags)) or image.short_id)
+
+
+def was_pulled_as(data: Mapping[str, Any], name: str) -> bool:
+    """Return whether a factory has pulled an image, of which the engine gives `data`, under this name."""
+    image = _parse(data)
+    tags = _tags_for(name, image.tags)
+    return bool(tags) and image.suffixes.issuperset(map(image.suffix, tags))
+
+
+def _tags_for(name: str, tags: Collection[str]) -> list[str]:
+    """Return the tags that a name may mean. Engines complete and shorten names, but not their last part."""
+    last = name.rpartition("/")[2]
+    return [tag for tag in tags if tag.rpartition("/")[2] in {last, f"{last}:latest"}]
 
 
 def _digest(text: str) -> str:
