@@ -1,13 +1,18 @@
 """Claims go from a turn to the start, reservations from patience to a machine, and back."""
 
+import math
 from collections.abc import Mapping
 from random import Random
 
 import pytest
 from msgspec.structs import replace
 
-from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation, RoomDemand
+from tests.unit.agent.small_space import counted
+from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation, OwnTurn, RoomDemand
+from vacnet.api.rules import Rule
 from vacnet.config.model import Target
+from vacnet.decide.backoff import WindowState
+from vacnet.decide.host_order import Line
 from vacnet.decide.placement import (
     FAR_SECONDS,
     MARGIN_SECONDS,
@@ -17,7 +22,7 @@ from vacnet.decide.placement import (
     keeps_reservation,
 )
 from vacnet.decide.target_status import RESERVATION_SECONDS_MAX, TargetReport, status_of
-from vacnet.decide.tickets import priority
+from vacnet.decide.tickets import Turn, priority
 from vacnet.gossip.rows import NO_CLAIM, BackoffWindow, TargetRow, initial_window
 
 TARGET = Target(name="t", target_share=1.0)
@@ -51,7 +56,8 @@ def test_the_first_in_rank_may_claim_at_once_and_starts_after_the_wait():
     assert review(claim, 0.0) is ClaimStep.READY_TO_CLAIM
     claim.claim(status(0.0), 2, 1, 0.0, alone=False)
     assert review(claim, 0.9) is ClaimStep.CLAIMED
-    assert (claim.ticket, claim.processors) == (0, 2)
+    assert claim.ticket == 0
+    assert claim.processors == 2
     assert review(claim, 1.0) is ClaimStep.READY_TO_START
 
 
@@ -89,7 +95,8 @@ def test_a_claim_by_another_ends_the_wait():
 
 
 def test_a_claim_yields_to_a_better_one_and_not_to_a_worse():
-    worse, better = OwnClaim(ORDER[1]), OwnClaim(ORDER[0])
+    worse = OwnClaim(ORDER[1])
+    better = OwnClaim(ORDER[0])
     for claim in (worse, better):
         review(claim, 5.0)
         review(claim, 10.0)
@@ -105,7 +112,8 @@ def test_a_late_timer_claims_anew():
     review(claim, 0.0)
     claim.claim(status(0.0), 1, 1, 0.0, alone=False)
     assert review(claim, 1.6) is ClaimStep.CLAIMED
-    assert (claim.claimed_at, claim.due) == (1.6, 2.6)
+    assert claim.claimed_at == 1.6
+    assert claim.due == 2.6
 
 
 def test_a_veto_withdraws_the_claim():
@@ -113,7 +121,8 @@ def test_a_veto_withdraws_the_claim():
     review(claim, 0.0)
     claim.claim(status(0.0), 1, 1, 0.0, alone=False)
     assert review(claim, 0.5, able=False) is ClaimStep.NO_TURN
-    assert (claim.ticket, claim.processors) == (NO_CLAIM, 0)
+    assert claim.ticket == NO_CLAIM
+    assert claim.processors == 0
 
 
 def test_a_new_window_withdraws_the_claim():
@@ -123,6 +132,126 @@ def test_a_new_window_withdraws_the_claim():
     newer = BackoffWindow(number=1, opener="f9", opened_at=0.0, length_seconds=60.0, streak=1)
     claim.review(status(0.5, window=newer), 0.5, able=True)
     assert claim.step is ClaimStep.NO_TURN
+
+
+def changed(**fields):
+    return replace(status(0.0), **fields)
+
+
+@pytest.mark.parametrize(
+    ("late", "step"), [(0.5, ClaimStep.READY_TO_START), (0.6, ClaimStep.CLAIMED)], ids=["half", "more"]
+)
+def test_a_claim_survives_a_timer_that_is_late_by_half_its_wait(late, step):
+    claim = OwnClaim(ORDER[0])
+    review(claim, 0.0)
+    claim.claim(status(0.0), 1, 1, 0.0, alone=False)
+    assert review(claim, 1.0 + late) is step
+
+
+def test_a_claim_whose_wait_is_over_stays_ready():
+    claim = OwnClaim(ORDER[0])
+    review(claim, 0.0)
+    claim.claim(status(0.0), 1, 1, 0.0, alone=False)
+    review(claim, 1.0)
+    assert review(claim, 5.0) is ClaimStep.READY_TO_START
+
+
+@pytest.mark.parametrize(
+    ("claimed_as", "then", "is_kept"),
+    [
+        (WindowState.PROBING, WindowState.GROWING, True),
+        (WindowState.GROWING, WindowState.OPEN, False),
+        (WindowState.GROWING, WindowState.EMPTY, False),
+        (WindowState.OPEN, WindowState.OPEN, True),
+        (WindowState.OPEN, WindowState.EMPTY, False),
+    ],
+)
+def test_a_claim_lasts_while_the_state_of_its_target_calls_for_it(claimed_as, then, is_kept):
+    claim = OwnClaim(ORDER[0])
+    claim.review(changed(state=claimed_as), 0.0, able=True)
+    claim.claim(changed(state=claimed_as), 1, 1, 0.0, alone=False)
+    claim.review(changed(state=then), 0.5, able=True)
+    assert (claim.step is ClaimStep.CLAIMED) is is_kept
+
+
+def test_a_claim_under_a_cap_does_not_yield_for_a_ticket():
+    claim = OwnClaim(ORDER[1])
+    claim.claim(changed(state=WindowState.OPEN), 2, 3, 0.0, alone=False)
+    claim.review(replace(status(0.0, {ORDER[0]: 0}), state=WindowState.OPEN, taken=1), 0.5, able=True)
+    assert claim.step is ClaimStep.CLAIMED
+    assert claim.size == 2
+
+
+@pytest.mark.parametrize(
+    ("turn", "due"),
+    [
+        pytest.param(Turn(1, 2), 4.0, id="the same turn"),
+        pytest.param(Turn(1, 1), 2.0, id="a better rank keeps the time waited"),
+        pytest.param(Turn(2, 2), 5.0, id="another ticket begins again"),
+    ],
+)
+def test_the_wait_for_a_rank_belongs_to_its_ticket(turn, due):
+    claim = OwnClaim(ORDER[0])
+    claim.review(status(0.0), 0.0, able=True, deal=lambda: Turn(1, 2))
+    claim.review(status(1.0), 1.0, able=True, deal=lambda: turn)
+    assert claim.due == due
+
+
+@pytest.mark.parametrize(
+    ("state", "unreachable", "before", "due"),
+    [
+        pytest.param(WindowState.PROBING, ORDER[:2], {"able": True}, 2.0, id="a second for each host ahead"),
+        pytest.param(WindowState.PROBING, (), {"able": True}, 0.0, id="it hears others"),
+        pytest.param(WindowState.GROWING, ORDER[:2], {"able": True}, 0.0, id="only probes"),
+        pytest.param(WindowState.PROBING, ORDER[:2], {"able": False}, 3.0, id="from when it is able"),
+        pytest.param(
+            WindowState.PROBING, ORDER[:2], {"able": False, "lacks_room": True}, 2.0, id="or only lacks room"
+        ),
+    ],
+)
+def test_hosts_that_are_cut_off_from_each_other_stagger_their_probes(state, unreachable, before, due):
+    claim = OwnClaim(ORDER[2])
+    alone = changed(state=state, candidates=(ORDER[2],))
+    claim.review(alone, 0.0, unreachable=unreachable, **before)
+    claim.review(alone, 1.0, unreachable=unreachable, able=True)
+    assert claim.due == due
+
+
+@pytest.mark.parametrize(
+    ("fields", "rule"),
+    [
+        ({"state": WindowState.EMPTY, "demand": counted(0)}, Rule.QUEUE_EMPTY),
+        ({"state": WindowState.EMPTY}, Rule.QUEUE_UNANSWERED),
+        ({"state": WindowState.BACK_OFF}, Rule.WINDOW_BACK_OFF),
+        ({"taken": 1}, Rule.TICKET_NONE_FREE),
+        ({}, Rule.TICKET_READY_TO_CLAIM),
+    ],
+)
+def test_the_reason_follows_the_state_of_the_target(fields, rule):
+    claim = OwnClaim(ORDER[0])
+    claim.review(changed(**fields), 0.0, able=True)
+    assert claim.reason(changed(**fields), 0.0).rule == rule
+
+
+def test_the_reason_tells_the_rest_of_the_back_off():
+    paused = status(20.0, window=BackoffWindow(1, "f1", 0.0, 60.0, 1))
+    assert OwnClaim(ORDER[0]).reason(paused, 20.0).numbers == {"left_seconds": 40.0}
+
+
+@pytest.mark.parametrize(
+    ("ahead", "room", "later", "machines"),
+    [
+        pytest.param(3, 8, 0.0, 2, id="what the hosts ahead leave"),
+        pytest.param(3, 1, 0.0, 1, id="as far as there is room"),
+        pytest.param(5, 8, 0.9, 0, id="the hosts ahead get their turn"),
+        pytest.param(5, 8, 1.0, 5, id="they have let it pass"),
+    ],
+)
+def test_a_turn_in_the_order_of_hosts_is_for(ahead, room, later, machines):
+    turn = OwnTurn()
+    for now in (0.0, later):
+        turn.review(Line(wanted=5, ahead=ahead, most=8), room, 1.0, now)
+    assert turn.machines == machines
 
 
 LARGE = Target(name="large", target_share=1.0, min_processors=8, max_processors=16)
@@ -225,3 +354,41 @@ def test_a_probe_that_found_no_work_last_time_waits_longer_for_room():
     _review(reservation, 0.0, call)
     assert _review(reservation, 1799.0, call) == 0
     assert _review(reservation, 1740.0 + SOON, call) == 8
+
+
+def test_a_reservation_that_is_renewed_lasts_as_long_again():
+    reservation = _kept()
+    reservation.renew(SOON + 100)
+    assert reservation.until == SOON + 100 + 300.0 + MARGIN_SECONDS
+
+
+def test_only_a_reservation_that_is_kept_is_renewed():
+    reservation = OwnReservation("me")
+    reservation.renew(0.0)
+    assert reservation.kept_at is None
+
+
+def test_the_time_at_which_the_room_is_likely_is_never_put_off():
+    reservation = _kept()
+    for later, expected_in in ((1, 100), (2, 50), (3, 200)):
+        _review(reservation, SOON + later, replace(CALL, expected_in=lambda seconds=expected_in: seconds))
+    assert reservation.likely_at == SOON + 52
+
+
+def test_no_room_is_likely_before_any_is_kept():
+    reservation = OwnReservation("me")
+    _review(reservation, 0.0, replace(CALL, expected_in=lambda: 100))
+    assert reservation.likely_at == math.inf
+
+
+def test_a_host_whose_room_is_likely_to_come_early_keeps_it_first():
+    early = OwnReservation("me")
+    late = OwnReservation("me")
+    _review(early, 0.0, replace(CALL, expected_in=lambda: 10))
+    _review(late, 0.0)
+    assert early.due < late.due
+
+
+def test_processors_that_were_idle_before_any_room_was_kept_give_it_no_right():
+    reservation = _kept(replace(CALL, idle_here=True))
+    assert _review(reservation, SOON + 1, replace(CALL, able=True, able_here=True)) == 0

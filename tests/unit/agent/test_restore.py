@@ -10,11 +10,13 @@ import pytest
 from msgspec import structs
 from msgspec.structs import replace
 
+from tests.unit.agent.small_space import QUEUE, WORKERS, SmallSpace, make_queue
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
     KeysChanged,
     MachineEnded,
+    PastEnd,
     Restored,
     RestoredMachine,
     SettingsChanged,
@@ -147,9 +149,11 @@ def test_one_that_ended_young_while_no_factory_ran_has_not_proved_by_its_age(*, 
     agent = _agent("work", machines=(replace(_past("", 0), over=over),), windows={"work": WINDOW})
     local = agent.scheduler.targets["work"].local
     if over:
-        assert (_said(local)["proofs"], local.verdict_at) == (0, None)
+        assert _said(local)["proofs"] == 0
+        assert local.verdict_at is None
     agent.handle(MachineEnded("u-0-0", DRAINED, 5.0), NOW + 1.0)
-    assert (_said(local)["proofs"], "u-0-0" in local.machines) == (0, False)
+    assert _said(local)["proofs"] == 0
+    assert "u-0-0" not in local.machines
 
 
 @pytest.mark.parametrize("started_at", [BEGAN, None])
@@ -159,7 +163,8 @@ def test_one_that_came_of_age_while_no_factory_ran_has_proved_when_its_end_is_to
     agent = _agent("work", machines=(past,), windows={"work": WINDOW})
     agent.handle(MachineEnded("u-0-0", DRAINED, 500.0), NOW + 1.0)
     local = agent.scheduler.targets["work"].local
-    assert (_said(local)["proofs"], "u-0-0" in local.machines) == (1, True)
+    assert _said(local)["proofs"] == 1
+    assert "u-0-0" in local.machines
 
 
 def test_noworks_of_machines_that_had_proved_open_no_window_after_a_restart():
@@ -175,7 +180,8 @@ def test_the_past_of_a_target_that_a_pipe_brings_later_is_not_lost():
     agent = _agent(windows={"work": WINDOW}, suspicions={"work": suspicion})
     agent.handle(SettingsChanged(_settings("work")), NOW)
     local = agent.scheduler.targets["work"].local
-    assert (local.window, local.self_check.suspicion) == (WINDOW, suspicion)
+    assert local.window == WINDOW
+    assert local.self_check.suspicion == suspicion
 
 
 def test_the_window_of_a_target_of_which_only_a_machine_is_left_is_not_lost():
@@ -204,3 +210,56 @@ def test_a_machine_that_is_known_only_by_its_labels_has_the_size_of_its_target_t
     agent = Agent(_settings() if comes_late else settings, restored, KeysChanged(()), Random(1), NOW)
     agent.handle(SettingsChanged(settings), NOW)
     assert agent.scheduler.capacity.unclaimed(NOW).gpus == 1
+
+
+def _restore(target=TARGET, **past):
+    """Return the target of a scheduler that has restored this and decided nothing yet."""
+    space = SmallSpace(replace(target, name="work"), window=WINDOW)
+    restore(
+        space.scheduler, Restored(epoch=1, instance=bytes(8), **past), NOW, lambda *bug: pytest.fail(str(bug))
+    )
+    return space["work"]
+
+
+@pytest.mark.parametrize(
+    ("ends", "code", "at"),
+    [([("work", 200, 10.0), ("work", 300, 20.0)], 300, 20.0), ([("other", 200, 10.0)], 0, None)],
+    ids=["the last of two", "of another target"],
+)
+def test_the_last_end_of_a_target_is_restored(ends, code, at):
+    ends = tuple(PastEnd(target=name, code=code, at=at) for name, code, at in ends)
+    local = _restore(ends=ends, windows={"work": WINDOW}).local
+    assert local.message_code == code
+    assert local.message_at == at
+
+
+@pytest.mark.parametrize(
+    ("proved", "proof_at"),
+    [
+        pytest.param(10, BEGAN + 10, id="in its life"),
+        pytest.param(-10, BEGAN, id="before it"),
+        pytest.param(40, BEGAN + 30, id="after it"),
+    ],
+)
+def test_a_proof_is_restored_within_the_life_of_its_machine(proved, proof_at):
+    assert _restore(machines=(_past("200 done", 30, proved=proved),)).local.proof_at == proof_at
+
+
+@pytest.mark.parametrize(
+    ("then", "today", "waits"),
+    [
+        pytest.param(make_queue("work", spare_machines=1), QUEUE, True, id="started as a spare machine"),
+        pytest.param(make_queue("work"), make_queue(spare_machines=1), False, id="started before that"),
+        pytest.param(None, make_queue(spare_machines=1), True, id="not known"),
+    ],
+)
+def test_a_restored_machine_waits_for_a_job_if_its_own_definition_says_so(then, today, waits):
+    target = _restore(today, machines=(replace(_past("", 0), definition=then),))
+    (machine,) = target.local.unfinished()
+    assert machine.waits is waits
+    assert target.has_spares
+
+
+def test_a_restored_worker_is_looked_after_although_its_target_has_ceased_to_be_long_running():
+    worker = replace(_past("", 0), definition=replace(WORKERS, name="work"))
+    assert _restore(machines=(worker,)).has_long_running
