@@ -71,6 +71,17 @@ def test_work_within_two_windows_makes_a_nowork_a_stray(number, is_stray):
     assert strays.are_known(600.0) is is_stray
 
 
+@pytest.mark.parametrize(
+    ("number", "is_stray"),
+    [pytest.param(1, True, id="the first of a window counts"), pytest.param(2, False, id="a new window")],
+)
+def test_which_nowork_a_machine_must_have_started_after(number, is_stray):
+    strays = Strays()
+    strays.note_nowork(1, 10.0)
+    strays.note_nowork(number, 20.0)
+    assert strays.note_proof(number, 15.0, 30.0) is is_stray
+
+
 def test_a_later_stray_is_not_the_first_but_is_remembered_longer():
     strays = Strays()
     strays.note_nowork(1, 10.0)
@@ -98,7 +109,22 @@ def test_a_proof_by_a_machine_started_after_the_window_opened_shortens_it():
     assert shortened_after_split(WINDOW, TARGET, 99.0) == WINDOW
     assert shortened_after_split(WINDOW, TARGET, None) == WINDOW
     shortened = shortened_after_split(WINDOW, TARGET, 101.0)
-    assert (shortened.length_seconds, shortened.streak) == (10.0, 1)
+    assert shortened.length_seconds == 10.0
+    assert shortened.streak == 1
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        pytest.param({"length_seconds": 20.0, "streak": 1}, {"length_seconds": 10.0}, id="long"),
+        pytest.param({"length_seconds": 5.0, "streak": 3}, {"streak": 1}, id="late in a streak"),
+        pytest.param({"length_seconds": 20.0, "streak": 0}, {"length_seconds": 10.0}, id="no streak begins"),
+        pytest.param({"number": 0}, {}, id="never tried"),
+    ],
+)
+def test_shortening_never_makes_a_window_longer(before, after):
+    window = replace(WINDOW, **before)
+    assert shortened_after_split(window, TARGET, 101.0) == replace(window, **after)
 
 
 @pytest.mark.parametrize(

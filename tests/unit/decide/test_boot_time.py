@@ -1,6 +1,7 @@
 """The boot time is learned from the counts of a queue."""
 
 import math
+from itertools import accumulate
 
 import pytest
 
@@ -46,6 +47,83 @@ def test_a_burst_whose_count_stands_still_is_taken_to_be_booting_however_quick_m
     boot_time.note_start(200, 3000)
     assert learn(boot_time, 3000, [200] * 13) == 0
     assert boot_time.latest_seconds > 60
+
+
+def trained(boot_seconds):
+    boot_time = BootTime()
+    for since in range(0, 5000, 1000):
+        one_job(boot_time, since, boot_seconds)
+    return boot_time
+
+
+def flow(boot_time, boot_polls, polls, rate=4):
+    """Let jobs come at a steady rate, each with a machine that takes it so many polls later.
+
+    Return how many jobs it thinks were taken between the last two answers.
+    """
+    came = [rate] * polls
+    left = [0] * boot_polls + came
+    counts = [0, *accumulate(one - other for one, other in zip(came, left, strict=False))]
+    for poll in range(polls):
+        now = 5000 + PERIOD * (poll + 1)
+        taken = boot_time.learn(now - PERIOD, counts[poll], now, counts[poll + 1])
+        boot_time.note_start(rate, now)
+    return taken
+
+
+def test_in_a_flow_jobs_are_taken_although_the_count_stands_still():
+    assert flow(trained(7), boot_polls=2, polls=6) == pytest.approx(4, abs=1)
+
+
+def test_in_a_flow_a_late_machine_is_given_up_sooner_than_for_single_jobs():
+    single = trained(22)
+    flowing = trained(22)
+    flow(flowing, boot_polls=5, polls=5)
+    assert flowing.latest_seconds / flowing.seconds < single.latest_seconds / single.seconds
+
+
+def test_nothing_is_taken_from_an_empty_queue():
+    boot_time = trained(22)
+    known = boot_time.seconds
+    boot_time.note_start(50, 5000)
+    assert learn(boot_time, 5000, [0] * 20) == 0
+    assert boot_time.seconds == known
+
+
+def test_one_odd_job_does_not_overturn_what_many_have_shown():
+    boot_time = trained(182)
+    one_job(boot_time, 5000, 27)
+    assert boot_time.earliest_seconds <= 182 <= boot_time.latest_seconds
+
+
+def test_machines_that_were_started_in_vain_make_the_guess_longer():
+    boot_time = trained(22)
+    short = boot_time.seconds
+    for _ in range(3):
+        boot_time.note_too_short(short)
+    boot_time.learn(5000, 1, 5005, 1)
+    assert boot_time.seconds > short
+
+
+def test_without_evidence_the_shortest_guess_holds():
+    boot_time = BootTime()
+    learn(boot_time, 0, [3, 3, 3])
+    assert boot_time.seconds == 1
+
+
+def test_starts_that_are_far_apart_are_not_taken_for_one():
+    boot_time = BootTime()
+    boot_time.note_start(1, 0)
+    boot_time.note_start(9, 100)
+    learn(boot_time, 100, [10] * 5 + [0])
+    assert 20 <= boot_time.seconds <= 25
+
+
+def test_while_a_job_waits_the_guess_grows_only_as_far_as_it_must():
+    boot_time = BootTime()
+    boot_time.note_start(1, 0)
+    learn(boot_time, 0, [1, 1, 1])
+    assert 10 < boot_time.seconds < 20
 
 
 @pytest.mark.parametrize("change", [-30, -2, 0, 1, 30])

@@ -10,8 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from tests.unit.decide.statuses import OPEN, status_with
 from vacnet.config.model import Target
 from vacnet.config.sections import GIB
+from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.placement import (
     FAR_SECONDS,
     MARGIN_SECONDS,
@@ -19,11 +21,15 @@ from vacnet.decide.placement import (
     Allocation,
     Resources,
     Superslot,
+    at_least,
+    can_join,
     can_reuse,
     deadline_at,
+    filled_by_workers,
     fits,
     frees_gradually,
     has_time,
+    haste,
     keep_seconds,
     keeps_reservation,
     large_targets,
@@ -36,7 +42,6 @@ from vacnet.decide.placement import (
     superslots,
     without,
 )
-from vacnet.decide.shares import Contender, Quota, deficit
 from vacnet.decide.target_status import (
     RESERVATION_SECONDS_MAX,
     Reservation,
@@ -44,8 +49,8 @@ from vacnet.decide.target_status import (
     TargetStatus,
     status_of,
 )
-from vacnet.decide.tickets import NO_CAP, machines_left
-from vacnet.gossip.rows import RESERVATION, BackoffWindow, TargetRow, initial_window
+from vacnet.decide.tickets import NO_CAP, machines_left, priority
+from vacnet.gossip.rows import RESERVATION, TICKETS, BackoffWindow, TargetRow, initial_window
 
 ROOM = Resources(processors=8, memory_bytes=16 * GIB, disk_bytes=100 * 10**9, gpus=0)
 
@@ -111,14 +116,16 @@ def test_machines_of_one_deadline_are_a_superslot_until_it_is_full():
 def test_a_machine_joins_the_first_superslot_in_which_it_has_time_and_ends_with_it():
     lacking = superslots([_until(0.5), _until(3), _until(5)], 8)
     found = place(SHORT, _room(21), lacking, 8, NOW)
-    assert (found.deadline_at, found.free.processors) == (NOW + 3 * HOUR, 7)
+    assert found.deadline_at == NOW + 3 * HOUR
+    assert found.free.processors == 7
 
 
 def test_one_that_needs_longer_gets_only_what_no_superslot_lacks():
     lacking = superslots([_until(3), _until(5, 2)], 8)
     assert fits(LONG, place(LONG, _room(13), lacking, 8, NOW).free) == 0
     found = place(LONG, _room(14), lacking, 8, NOW)
-    assert (found.deadline_at, found.free.processors) == (NOW + 12 * HOUR, 1)
+    assert found.deadline_at == NOW + 12 * HOUR
+    assert found.free.processors == 1
 
 
 def test_a_machine_is_no_larger_than_its_superslot_unless_it_has_to_be():
@@ -126,7 +133,8 @@ def test_a_machine_is_no_larger_than_its_superslot_unless_it_has_to_be():
     assert fits(LARGE, place(LARGE, _room(16), (), 2, NOW).free) == 16
     assert fits(LARGE, place(LARGE, _room(16), (), 1, NOW).free) == 16
     joined = place(LARGE, _room(16), superslots([_until(3, 3)], 8), 8, NOW)
-    assert (joined.deadline_at, fits(LARGE, joined.free)) == (NOW + 3 * HOUR, 5)
+    assert joined.deadline_at == NOW + 3 * HOUR
+    assert fits(LARGE, joined.free) == 5
 
 
 @pytest.mark.parametrize("processors", [0, -5])
@@ -163,45 +171,6 @@ EIGHT = Target(name="large", target_share=1.0, min_processors=8, max_processors=
 SMALL = Target(name="small", target_share=99.0)
 COUNTS = st.integers(0, 200)
 NAMES = st.sets(st.sampled_from([f"f{n}" for n in range(30)]), min_size=1)
-
-
-def _lack(large: float, small: float, *, share: float = 1.0, capacity: float = 48.0) -> float:
-    contenders = (Contender("large", "large", share, large), Contender("small", "small", 100 - share, small))
-    return deficit("large", contenders, capacity)
-
-
-def test_what_a_target_lacks_is_its_share_of_the_space_without_what_it_has() -> None:
-    assert _lack(0, 48) == pytest.approx(0.48)
-    assert _lack(8, 40) == 0.0
-    assert _lack(8, 40, share=50.0) == pytest.approx(16.0)
-
-
-def test_a_member_of_a_group_that_has_its_due_lacks_nothing() -> None:
-    contenders = (
-        Contender("large", "g", 10.0, 0.0),
-        Contender("other", "g", 10.0, 40.0),
-        Contender("small", "small", 80.0, 60.0),
-    )
-    assert deficit("large", contenders, 100.0) == 0.0
-    assert deficit("large", contenders[:1] + contenders[2:], 100.0) == pytest.approx(100 / 9)
-
-
-def test_one_without_a_share_lacks_nothing() -> None:
-    assert deficit("large", (Contender("small", "small", 1.0, 0.0),), 48.0) == 0.0
-
-
-@given(st.floats(0, 100), COUNTS, COUNTS, st.floats(0.1, 100), st.floats(0, 1e4), st.integers(1, 64))
-def test_no_more_keep_room_than_machines_are_lacking_or_could_start(
-    has: float, could: int, left: int, share: float, capacity: float, size: int
-) -> None:
-    contenders = (Contender("large", "large", share, has), Contender("small", "small", 1.0, 0.0))
-    quota = Quota(
-        target="large", contenders=contenders, capacity=capacity, size=size, startable=could, left=left
-    )
-    due = share / (share + 1) * capacity
-    assert 0 <= quota.allowed <= min(could, left)
-    assert quota.allowed * size <= max(0.0, due - has) + size * (1 + 1e-9)
-    assert quota.allowed or min(could, left) == 0 or due - has <= 1e-9
 
 
 @given(NAMES, COUNTS)
@@ -313,7 +282,7 @@ def _status(*peers: TargetReport, now: float = 10.0) -> TargetStatus:
 def test_reservations_count_for_as_long_as_their_factory_is_live_whatever_its_window() -> None:
     other = BackoffWindow(7, "x", 0.0, 0.0, 1)
     found = _status(_peer("f2"), _peer("f1", window=other), _peer("f3", live=False)).reservations
-    assert [(one.factory, one.processors, one.weight) for one in found] == [("f1", 8, 2.0), ("f2", 8, 2.0)]
+    assert found == (Reservation("f1", 8, 2.0, 0.0), Reservation("f2", 8, 2.0, 0.0))
     assert _status(_peer("f1"), now=RESERVATION_SECONDS_MAX).reservations == ()
 
 
@@ -353,7 +322,8 @@ def test_what_the_targets_own_limits_leave(caps: dict[str, int], left: int) -> N
 
 
 def test_nobody_waits_for_room_that_is_kept_for_another_target() -> None:
-    running, kept = Allocation(SHORT, 4, NOW + HOUR), Allocation(LARGE, 4)
+    running = Allocation(SHORT, 4, NOW + HOUR)
+    kept = Allocation(LARGE, 4)
     assert room_at(LARGE, _room(8), [running], NOW) == NOW
     assert room_at(LARGE, _room(8), [running, kept], NOW) == NOW + HOUR
     assert room_at(LARGE, _room(4), [kept], NOW) is None
@@ -364,7 +334,8 @@ def test_the_more_probes_found_no_work_the_later_room_is_kept_for_the_next(strea
     window = BackoffWindow(1, "f1", 0.0, 1.0, streak)
     assert patience_seconds(status_of(EIGHT, window, (), 10.0)) == 60 * minutes
     busy = status_of(EIGHT, replace(window, open=True), (), 10.0)
-    assert (patience_seconds(busy), patience_seconds(busy, has_free=True)) == (60, 900)
+    assert patience_seconds(busy) == 60
+    assert patience_seconds(busy, has_free=True) == 900
 
 
 @pytest.mark.parametrize(("processors", "minutes", "serves"), [(8, 10, True), (8, 40, False), (4, 10, False)])
@@ -373,3 +344,78 @@ def test_a_probe_waits_for_room_that_others_keep_only_if_it_is_large_enough_and_
 ):
     kept = Reservation("f1", processors, 1.0, 0.0)
     assert can_reuse(EIGHT, kept, 60.0 * minutes) == serves
+
+
+def test_counted_jobs_get_room_without_patience_and_with_shorter_waits_between_hosts():
+    counted = status_with(window=OPEN, demand=Demand(DemandKind.COUNTED, waiting=1, unserved=1))
+    assert patience_seconds(counted) == 0
+    assert haste(counted) < haste(status_with(window=OPEN)) == 1
+
+
+@pytest.mark.parametrize("count", [0, 1, 3, 9])
+def test_of_five_hosts_that_keep_room_only_as_many_go_on_as_are_allowed(count):
+    names = set("abcde")
+    kept = [name for name in names if keeps_reservation("large", OPEN, name, names - {name}, count)]
+    assert len(kept) == min(count, 5)
+
+
+def test_the_host_with_the_best_priority_goes_on_keeping_room():
+    first, second = sorted("ab", key=lambda name: priority("large", OPEN, name, TICKETS))
+    assert keeps_reservation("large", OPEN, first, [second], 1)
+
+
+def test_a_host_whose_room_is_ten_times_nearer_waits_four_seconds_less():
+    near, far = (reservation_wait_seconds(room_in, 10, Random(1)) for room_in in (360, 3600))
+    assert far - near == pytest.approx(4, abs=0.1)
+
+
+@pytest.mark.parametrize(
+    ("room_in", "factories", "least", "most"),
+    [
+        pytest.param(-5, 1, 0, 0.1, id="overdue room on the only host"),
+        pytest.param(math.inf, 1, 20, 20.1, id="room that is more than a day away"),
+        pytest.param(0, 5000, 0, 10, id="a large space"),
+    ],
+)
+def test_the_wait_before_room_is_kept_is_bounded(room_in, factories, least, most):
+    assert least <= reservation_wait_seconds(room_in, factories, Random(1)) <= most
+
+
+@pytest.mark.parametrize(("room_in", "seconds"), [(-500, 60), (HOUR, HOUR + 60), (math.inf, 24 * HOUR)])
+def test_room_is_kept_until_a_minute_after_it_should_be_there_and_for_a_day_at_most(room_in, seconds):
+    assert keep_seconds(room_in) == seconds
+
+
+@pytest.mark.parametrize(("free", "most", "raised"), [(1, 9, 4), (1, 3, 3), (6, 9, 6)])
+def test_free_room_is_raised_to_what_was_vacated_as_far_as_it_exists(free, most, raised):
+    assert at_least(_room(free), _room(4), _room(most)) == _room(raised)
+
+
+@pytest.mark.parametrize(
+    ("hours", "useless"),
+    [
+        pytest.param(1, 7, id="ends too soon"),
+        pytest.param(2, 3, id="what whole machines leave"),
+        pytest.param(13, 7, id="ends too late"),
+    ],
+)
+def test_which_processors_of_a_superslot_a_target_cannot_use(hours, useless):
+    assert Superslot(NOW + hours * HOUR, 7).useless_to(LARGE, NOW) == useless
+
+
+@pytest.mark.parametrize(
+    ("target", "hours", "can"),
+    [
+        pytest.param(SHORT, 12, True, id="has time to spare"),
+        pytest.param(LONG, 12, False, id="needs all of the time"),
+        pytest.param(SHORT, 13, False, id="may not run for so long"),
+    ],
+)
+def test_who_could_join_a_new_superslot(target, hours, can):
+    assert can_join(target, Target(name="first", max_wallclock_seconds=hours * HOUR)) is can
+
+
+@pytest.mark.parametrize(("workers", "free"), [(0, [2, 7]), (1, [1, 7]), (3, [6]), (99, [4])])
+def test_workers_count_as_filling_what_a_target_cannot_use(workers, free):
+    slots = [Superslot(NOW + HOUR, 2), Superslot(NOW + 3 * HOUR, 7)]
+    assert [one.processors for one in filled_by_workers(slots, workers, LARGE, NOW)] == free

@@ -1,30 +1,21 @@
-"""The factors of shares with memory, and the ledger that they come from."""
+"""The factors of shares with memory."""
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
+from tests.unit.decide.ledgers import WEEK, after_a_week, terms
 from vacnet.config.model import DAY_SECONDS, Target
-from vacnet.decide.share_factors import FACTOR_MAX, FACTOR_MIN, Balance, factors, terms_of
-from vacnet.decide.use_ledger import UseLedger
-
-WEEK = 7 * DAY_SECONDS
-
-
-def terms(**shares):
-    return terms_of([Target(name=name, target_share=n, share_half_life_days=7) for name, n in shares.items()])
-
-
-def after_a_week(shares, **has):
-    return UseLedger(0.0).advanced(has, shares, WEEK)
-
-
-def test_use_that_is_one_half_life_old_counts_half():
-    shares = terms(a=3, b=1)
-    ledger = after_a_week(shares, a=80)
-    assert ledger.balances == {"a": Balance(40, 30), "b": Balance(0, 10)}
-    assert ledger.advanced({}, shares, 2 * WEEK).balances == {"a": Balance(20, 15), "b": Balance(0, 5)}
+from vacnet.decide.share_factors import (
+    FACTOR_MAX,
+    FACTOR_MIN,
+    Balance,
+    add_up,
+    factors,
+    rounds_down,
+    terms_of,
+)
+from vacnet.gossip.rows import PastUse
 
 
 def test_targets_that_had_their_shares_keep_them():
@@ -50,21 +41,6 @@ def test_nothing_is_owed_for_the_time_before_a_change_of_shares(shares):
     assert set(factors(ledger.balances, {}, shares, 100).values()) == {1}
 
 
-def test_a_target_that_is_gone_is_kept_until_it_has_faded():
-    ledger = after_a_week(terms(a=1, b=1), a=50, b=50)
-    kept = []
-    for week in range(2, 15):
-        ledger = ledger.advanced({"a": 100}, terms(a=1), week * WEEK)
-        kept.append("b" in ledger.balances)
-    assert kept == [True] * 8 + [False] * 5  # 25 / 2^8 is a thousandth of 100
-
-
-def test_while_nobody_kept_the_ledger_machines_count_from_their_start():
-    shares = terms(a=1, b=1)
-    ledger = UseLedger(0.0).resumed([(WEEK, "b", 8), (-WEEK, "a", 8)], shares, 2 * WEEK)
-    assert ledger.balances == {"a": Balance(6, 5), "b": Balance(4, 5)}
-
-
 def test_the_longest_half_life_holds_and_only_for_targets_that_have_one():
     days = {"a": 1, "b": 7, "c": 0}
     shares = terms_of([Target(name=name, target_share=1, share_half_life_days=days[name]) for name in days])
@@ -82,7 +58,8 @@ def test_factors_stay_within_their_bounds(targets, capacity):
 
 
 def test_a_large_target_at_its_limit_does_not_hide_the_difference_between_others():
-    shares, has = terms(capped=70, a=15, b=15), {"capped": 55, "a": 22, "b": 23}
+    shares = terms(capped=70, a=15, b=15)
+    has = {"capped": 55, "a": 22, "b": 23}
     found = factors(after_a_week(shares, capped=55, a=20, b=25).balances, has, shares, 100)
     assert found["a"] > 2 * found["b"]
 
@@ -97,7 +74,58 @@ def test_a_group_pays_for_what_any_member_has_had():
     assert factors(after_a_week(shares, single=60, other=30).balances, {}, shares, 90)["other"] == 1
 
 
-def test_a_longer_half_life_does_not_enlarge_what_is_owed():
+def test_a_target_that_is_being_repaid_still_makes_the_others_look_ahead():
     shares = terms(a=1, b=1)
-    ledger = after_a_week(shares, a=80).advanced({}, replace(shares, half_life_seconds=10 * WEEK), WEEK)
-    assert ledger.balances == {"a": Balance(4, 2), "b": Balance(0, 2)}
+    balances = after_a_week(shares, a=49, b=51).balances
+    assert factors(balances, {"a": 50, "b": 50}, shares, 100)["b"] < 1
+    assert factors(balances, {"a": 40, "b": 60}, shares, 100)["b"] == 1
+
+
+def test_factors_reach_their_bounds_and_go_no_further():
+    shares = terms(a=1, b=1)
+    assert factors(after_a_week(shares, a=10, b=90).balances, {}, shares, 100)["a"] == FACTOR_MAX
+    shares = terms(a=1, b=99)
+    assert factors(after_a_week(shares, a=30, b=70).balances, {}, shares, 100)["a"] == FACTOR_MIN
+
+
+def test_hosts_that_are_away_do_not_enlarge_the_factors():
+    shares = terms(a=1, b=1)
+    balances = {"a": Balance(49.5, 50), "b": Balance(50.5, 50)}
+    assert factors(balances, {}, shares, 10) == factors(balances, {}, shares, 100)
+
+
+def test_a_target_without_a_share_has_no_part():
+    assert terms(a=3, b=1, none=0).parts == {"a": 0.75, "b": 0.25}
+
+
+def use(had, has=0.0, correction=0.0):
+    return PastUse(had, correction, at=0.0, half_life_seconds=WEEK, has_factor=True), has
+
+
+@pytest.mark.parametrize(
+    ("now", "had"),
+    [
+        pytest.param(0, 40, id="as sent"),
+        pytest.param(WEEK, 25, id="a half-life later"),
+        pytest.param(-WEEK, 40, id="a row from the future"),
+    ],
+)
+def test_the_use_on_all_hosts_adds_up_and_moves_towards_what_a_target_has_now(now, had):
+    uses = {"a": {"f1": use(30, has=10), "f2": use(10)}, "b": {"f1": use(0)}}
+    assert add_up(uses, {"a": 0.75, "b": 0.25}, now) == {
+        "a": Balance(had, 0.75 * had),
+        "b": Balance(0, 0.25 * had),
+    }
+
+
+def test_a_new_target_is_owed_nothing_by_hosts_that_lack_it_either():
+    uses = {"old": {"f1": use(40, correction=20), "f2": use(60)}, "new": {"f1": use(0, correction=-20)}}
+    assert add_up(uses, {"old": 0.5, "new": 0.5}, 0.0)["new"] == Balance(0, 0)
+
+
+@pytest.mark.parametrize(
+    ("factor", "seconds", "is_rounded_down"),
+    [(0.8, 0, True), (0.81, 0, False), (0.5, DAY_SECONDS - 1, True), (0.5, DAY_SECONDS, False)],
+)
+def test_a_target_that_is_ahead_gets_only_whole_machines_but_one_a_day(factor, seconds, is_rounded_down):
+    assert rounds_down(factor, seconds) is is_rounded_down

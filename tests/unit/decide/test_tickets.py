@@ -5,11 +5,16 @@ from collections import Counter
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
+from tests.unit.decide.statuses import NOW, OPEN, PROBING, status_with
 from vacnet.config.model import Target
-from vacnet.decide.target_status import TargetReport, status_of
+from vacnet.decide.backoff import WindowState
+from vacnet.decide.demand import Demand, DemandKind
+from vacnet.decide.target_status import Claim, TargetReport, status_of
 from vacnet.decide.tickets import (
     NO_CAP,
+    Growth,
     Turn,
     allowance,
     chance,
@@ -18,6 +23,7 @@ from vacnet.decide.tickets import (
     free_tickets,
     is_capped,
     isolated_probe_delay,
+    jobs_left,
     machines_left,
     must_yield,
     priority,
@@ -100,7 +106,8 @@ def test_rows_under_another_window_take_no_ticket():
         "f1", live=True, keeps_tickets=True, row=TargetRow(target="t", window=other, tickets=1, proofs=9)
     )
     here = status(old, peer("f2"))
-    assert (here.taken, here.proofs) == (0, 0)
+    assert here.taken == 0
+    assert here.proofs == 0
 
 
 def test_with_many_free_tickets_each_factory_gets_its_own_at_once():
@@ -183,6 +190,7 @@ def test_one_without_a_claim_counts_all_of_others():
         ({"max_processors_running": 12, "max_processors": 4}, 1, 4),
         ({"max_processors_running": 12, "min_processors": 5, "max_processors": 5}, 0, 4),
         ({"max_processors_running": 10, "max_machines_running": 9, "max_processors": 4}, 1, 2),
+        ({"max_processors_running": 9, "max_processors": 4}, 1, 1),
         ({"max_processors_running": 6}, 0, -2),
     ],
 )
@@ -235,3 +243,113 @@ def test_a_successor_counts_as_proven_until_its_own_verdict():
     assert allowance(status, 100) == 40
     assert chance(status, 100) == 1
     assert chance(_status(_target(), window, {"f1": {"unproven": 40, "can_start": 9}}), 100) == 0
+
+
+@pytest.mark.parametrize(("hosts", "step"), [(5, 1.0), (121, 0.5)])
+def test_hosts_that_hear_nobody_probe_a_second_apart_and_all_within_a_minute(hosts, step):
+    line = sorted((f"f{n}" for n in range(hosts)), key=lambda name: priority("t", WINDOW, name, 0))
+    waits = [isolated_probe_delay(status(), name, set(line) - {name}) for name in line[:3]]
+    assert waits == [0, step, 2 * step]
+
+
+@pytest.mark.parametrize(
+    ("processors", "fields", "machines"),
+    [
+        pytest.param(10, {}, 4, id="at least four"),
+        pytest.param(1000, {}, 50, id="a twentieth of the space"),
+        pytest.param(1000, {"proven_running": 30, "gain": 2}, 60, id="the gain for each machine with work"),
+        pytest.param(1000, {"demand": Demand(DemandKind.COUNTED, waiting=2)}, 2, id="the counted jobs"),
+    ],
+)
+def test_how_many_unproven_machines_an_open_target_may_have(processors, fields, machines):
+    assert allowance(status_with(window=OPEN, **fields), processors) == machines
+
+
+@pytest.mark.parametrize(
+    ("fields", "seconds", "likely"),
+    [
+        pytest.param({}, 1.0, 0.2, id="together they fill the allowance in a second"),
+        pytest.param({}, 0.5, 0.1, id="in half the time"),
+        pytest.param({"unproven": 3}, 1.0, 0.05, id="what is left of it"),
+        pytest.param(
+            {"demand": Demand(DemandKind.VERSION_3, waiting=9, wanted=2)},
+            1.0,
+            0.4,
+            id="four try for each job",
+        ),
+    ],
+)
+def test_the_chance_that_one_of_20_candidates_starts_a_machine(fields, seconds, likely):
+    here = status_with(window=OPEN, candidates=tuple(f"f{n}" for n in range(20)), **fields)
+    assert chance(here, 10, seconds) == pytest.approx(likely)
+
+
+@pytest.mark.parametrize(
+    ("kind", "jobs_per_processor", "claimed", "left"),
+    [
+        pytest.param(DemandKind.UNKNOWN, 0, 4, NO_CAP, id="no count"),
+        pytest.param(DemandKind.COUNTED, 0, 4, 4, id="a claim takes one job"),
+        pytest.param(DemandKind.COUNTED, 0, 40, 0, id="more claims than jobs"),
+        pytest.param(DemandKind.COUNTED, 2, 3, 2, id="a large machine takes several"),
+        pytest.param(DemandKind.COUNTED, 2, 8, 0, id="or all"),
+        pytest.param(DemandKind.VERSION_3, 2, 3, 4, id="but not under older rules"),
+    ],
+)
+def test_how_many_machines_the_jobs_need_beside_a_claim(kind, jobs_per_processor, claimed, left):
+    definition = _target(max_processors=4, jobs_per_processor=jobs_per_processor)
+    here = status_with(definition=definition, demand=Demand(kind, waiting=9, unserved=9, wanted=5))
+    assert jobs_left(here, [Claim("f1", 0, NOW, claimed)]) == left
+
+
+PROBE = status_with(unproven=1)
+
+
+def with_proofs(proofs, seconds=100.0, **fields):
+    return status_with(
+        **{
+            "state": WindowState.GROWING,
+            "proofs": proofs,
+            "proof_at": NOW,
+            "proof_started_at": NOW - seconds,
+            **fields,
+        }
+    )
+
+
+@pytest.mark.parametrize(
+    ("story", "seconds"),
+    [
+        pytest.param([status_with()], 0, id="no probe yet"),
+        pytest.param([PROBE], 900, id="the first probe"),
+        pytest.param([replace(PROBE, window=replace(PROBING, streak=1))], 0, id="a probe after a back-off"),
+        pytest.param([PROBE, with_proofs(1)], 154, id="one and a half proofs, and two turns"),
+        pytest.param([with_proofs(0, proven_running=70)], 154, id="machines without tickets"),
+        pytest.param([with_proofs(1, 800.0)], 900, id="at most 15 minutes"),
+        pytest.param([PROBE, with_proofs(1, 900.0)], 0, id="proofs that take longer than that"),
+        pytest.param([with_proofs(1, proof_started_at=None)], 0, id="proofs of unknown length"),
+        pytest.param([PROBE, with_proofs(1, state=WindowState.BACK_OFF)], 0, id="a back-off"),
+        pytest.param([PROBE, with_proofs(1, state=WindowState.EMPTY)], 0, id="an empty queue"),
+        pytest.param([PROBE, with_proofs(1, demand=Demand(DemandKind.COUNTED))], 0, id="counted jobs"),
+    ],
+)
+def test_for_how_long_a_target_is_expected_to_go_on_growing(story, seconds):
+    growth = Growth()
+    for one in story:
+        growth.note(one, NOW)
+    assert not growth.goes_on(NOW + seconds)
+    assert growth.goes_on(NOW + max(0, seconds - 1)) is (seconds > 0)
+
+
+@pytest.mark.parametrize(
+    ("first", "later", "goes_on"),
+    [
+        pytest.param(PROBE, PROBE, False, id="the same probe"),
+        pytest.param(with_proofs(3), with_proofs(3), False, id="no more machines with work"),
+        pytest.param(with_proofs(3), with_proofs(4), True, id="one more"),
+    ],
+)
+def test_only_more_machines_with_work_prolong_the_growth(first, later, goes_on):
+    growth = Growth()
+    growth.note(first, NOW)
+    growth.note(later, NOW + 1000)
+    assert growth.goes_on(NOW + 1000) is goes_on

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from tests.unit.machines.samples import spec
 from vacnet.agent.workers.news import Results, WorkerReport
 from vacnet.brokers.workers.programs import Program
@@ -59,6 +61,22 @@ def test_a_program_that_the_broker_has_forgotten_is_silent_and_then_counted_once
     assert report_after(before, [], after) == WorkerReport(
         uuid="m", running=0, done=6, failed=1, results=Results(5, 1)
     )
+
+
+@pytest.mark.parametrize(
+    ("later", "done", "failed"),
+    [
+        pytest.param([Program("m", "a", 0, 8, 3)], 8, 3, id="more jobs"),
+        pytest.param([Program("m", "a", 0, 1, 0)], 5, 2, id="the broker has lost its data"),
+        pytest.param([Program("m", "a", 0, 0, 0), Program("m", "a", 0, 3, 1)], 8, 3, id="and counts anew"),
+        pytest.param([Program("m", "b", 0, 1, 1)], 6, 3, id="the program has restarted"),
+        pytest.param([Program("m", "a", 0)], 5, 2, id="a report without counters"),
+    ],
+)
+def test_counters_never_fall(later, done, failed):
+    report = report_after([Program("m", "a", 0, 5, 2)], *([one] for one in later))
+    assert report.done == done
+    assert report.failed == failed
 
 
 def test_the_job_of_a_machine_that_was_killed_has_failed():

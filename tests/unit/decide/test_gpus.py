@@ -28,18 +28,27 @@ def test_no_gpus_are_chosen_in_a_cloud():
 @pytest.mark.parametrize("wanted", [1, 2, 3, 5])
 def test_as_many_machines_fit_as_can_be_placed_one_by_one(wanted):
     for places in product(range(4), repeat=4):
-        left, placed = list(places), 0
+        left = list(places)
+        placed = 0
         while sum(free > 0 for free in left) >= wanted:
-            left, placed = (
-                [free - (rank < wanted) for rank, free in enumerate(sorted(left)[::-1])],
-                placed + 1,
-            )
+            left = [free - (rank < wanted) for rank, free in enumerate(sorted(left)[::-1])]
+            placed += 1
         assert gpus.machines_that_fit(wanted, places) == placed, places
 
 
 def test_two_places_on_one_gpu_are_not_two_gpus():
-    assert (machines_that_fit(ONE, host(1, 4)), fits(TWO, host(1, 4))) == (4, 0)
+    assert machines_that_fit(ONE, host(1, 4)) == 4
+    assert fits(TWO, host(1, 4)) == 0
     machine = Allocation(ONE, 1, gpus=(0,))
     free = without(host(2, 2), [machine, machine])
-    assert (machines_that_fit(ONE, free), fits(TWO, free)) == (2, 0)
+    assert machines_that_fit(ONE, free) == 2
+    assert fits(TWO, free) == 0
     assert machines_that_fit(TWO, freed(free, [machine])) == 1
+
+
+def test_shared_gpus_do_not_lift_the_limit_of_processors():
+    assert machines_that_fit(ONE, host(2, 100)) == 64
+
+
+def test_each_machine_gets_a_gpu_of_its_own_where_they_are_not_shared():
+    assert machines_that_fit(ONE, host(3, 1)) == 3
