@@ -61,6 +61,7 @@ FILL_SECONDS = 300.0
 """A target should fill an empty space in this time, or in two rounds of proofs if those take longer."""
 ROUNDS_MIN = 2
 GAIN_MAX = 16
+"""Limits the useless machines that a single proof can start."""
 
 
 def gain_of(target: Target, scale: Scale, proof_seconds: float) -> int:
@@ -68,6 +69,9 @@ def gain_of(target: Target, scale: Scale, proof_seconds: float) -> int:
 
     This is at least the target's `gain`, and more if growth would take too long: with proofs of ten minutes
     and a gain of 1, a space with room for 256 machines takes more than an hour to fill.
+
+    Each round of proofs multiplies the machines by about gain + 1. So the gain that fills all places in the
+    rounds that `FILL_SECONDS` allows is that root of the places, less one.
     """
     places = scale.processors // target.min_processors
     rounds = max(ROUNDS_MIN, FILL_SECONDS / max(1.0, proof_seconds))
@@ -76,7 +80,7 @@ def gain_of(target: Target, scale: Scale, proof_seconds: float) -> int:
 
 
 def tickets_available(proofs: int, gain: int) -> int:
-    """Return how many tickets there are after this many proofs."""
+    """Return how many tickets there are: the probe's, and for each proof a successor's and `gain` more."""
     return min(TICKETS, 1 + (gain + 1) * proofs)
 
 
@@ -149,7 +153,11 @@ COSTLY_SECONDS_MAX = 900.0
 
 
 def longest_back_off(target: Target, probe_seconds: float, scale: Scale) -> float:
-    """Return the limit of a target's back-off, if a probe that finds no work lives `probe_seconds`."""
+    """Return the limit of a target's back-off, if a probe that finds no work lives `probe_seconds`.
+
+    A probe costs its processors times its life, once for each back-off. All targets without work share
+    `PROBES_PART` of the space equally, and the back-off is stretched until the target's probes fit into that.
+    """
     longest = float(target.backoff_max_seconds)
     if not scale.is_contended:
         return longest
@@ -159,9 +167,13 @@ def longest_back_off(target: Target, probe_seconds: float, scale: Scale) -> floa
     return max(longest, min(COSTLY_SECONDS_MAX, cost))
 
 
+DOUBLINGS_ENOUGH = 30
+"""A wait that has doubled so often is beyond any limit. A streak is not bounded, and a float is."""
+
+
 def length_seconds(target: Target, streak: int, longest: float) -> float:
     """Return the length of a back-off, which doubles with each window in a row without a proof."""
-    exponent = min(max(streak, 1) - 1, 30)
+    exponent = min(max(streak, 1) - 1, DOUBLINGS_ENOUGH)
     return min(longest, target.backoff_seconds * 2.0**exponent)
 
 

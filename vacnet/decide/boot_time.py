@@ -5,7 +5,7 @@ difference is seen, so a count that stays can mean "still booting", or "taken, a
 
 There is one guess for each boot time from a second to twelve minutes. Each predicts from the starts how many
 jobs were taken, and scores by how likely that makes the change in the count: the difference of two Poisson
-counts (Skellam 1946). The best guess wins.
+counts (Skellam 1946). The best guess wins. `BootTime.learn` has the model.
 """
 
 from __future__ import annotations
@@ -17,7 +17,9 @@ from collections import deque
 import msgspec
 
 GUESSES = tuple(2 ** (step / 2) for step in range(20))
-EARLIEST, LATEST = 0.6, 1.6
+"""Seconds. Each is 1.4 times the last, so the ranges of neighbours overlap and no boot time falls between."""
+EARLIEST = 0.6
+LATEST = 1.6
 """The range in which machines boot, as multiples of a guess."""
 OVERDUE = 3.2
 """Where jobs come one by one, a machine is waited for until this multiple of the guess."""
@@ -29,19 +31,31 @@ CHANCE_MIN = 1e-7
 """An answer that no guess explains, such as a burst, costs all of them the same."""
 BEHIND_MAX = 12.0
 """No score falls further behind the best, so that a few jobs are enough to learn of a change."""
-QUIET_SECONDS, QUIET_BEHIND_MAX = 1800.0, 4.0
+QUIET_SECONDS = 1800.0
+QUIET_BEHIND_MAX = 4.0
 """The same once the queue has been empty for so long: a wrong guess must not outlive its cause for days."""
 IN_VAIN = 2.0
 """What a useless machine costs the guess that led to it, and all shorter ones."""
-RATE_GAIN, FIRST_GAIN = 0.2, 0.7
-"""The weight of an answer in a rate, and that of the first one after an empty queue."""
+RATE_GAIN = 0.2
+"""The weight of an answer in a rate."""
+FIRST_GAIN = 0.7
+"""The same for a surge into an empty queue, where the old rate says nothing."""
+SURGE_RATES = 3
+"""A rise is a surge if it exceeds this multiple of the rate by more than one job."""
+FLOW_RATES_MAX = 2
+"""No guess may assume that jobs come faster than this multiple of the flow that the counts have shown."""
 MEMORY_FALLS = 30
 """Scores fade over this many falls of the count."""
 CHANGES_KEPT = 8
+"""A flow is over when so many answers in a row have shown fewer than two rises."""
 TOGETHER_SECONDS = 0.5
 """Starts this close count as one, so that a large space costs no more than a small one."""
-HASTE, HASTE_IN_FLOW = 0.1, 0.3
+HASTE = 0.1
+HASTE_IN_FLOW = 0.3
 """What a guess pays for each doubling: in doubt, a useless machine is better than a job that waits."""
+SERIES_PRODUCT_MAX = 4
+SERIES_TERMS = 8
+"""Up to that product of the two means, so many terms of the series for a chance are enough."""
 
 
 class _Guess(msgspec.Struct):
@@ -101,7 +115,31 @@ class BootTime:
             guess.score -= IN_VAIN * (guess.seconds <= seconds)
 
     def learn(self, since: float, before: int, at: float, after: int) -> float:
-        """Learn from two answers in a row; return how many jobs were probably taken between them."""
+        """Learn from two answers in a row; return how many jobs were probably taken between them.
+
+        The queue counted `before` jobs at the time `since`, and `after` jobs at the time `at`. The model is
+
+            after - before = jobs that came - jobs that were taken
+
+        where both terms are Poisson counts. Their means depend on the guess:
+
+        - **Taken.** A machine reaches the queue at any age from `EARLIEST` to `LATEST` times the guess, all
+          equally likely. So the starts say how many jobs were due to be taken between the two answers.
+        - **Came.** That is never seen, so each guess has its own `rate`: the running average of what must
+          have come if that guess is right. A short guess could explain any count that stands still by jobs
+          that come as fast as they go. So the rate counts only while the count has really been rising
+          (`_flow`), and with `PAUSE_CHANCE` nothing came at all.
+
+        The logarithm of the chance of the observed change is added to the guess's score. So the scores are
+        log-likelihoods: a guess that is 2 behind is e^2, or about 7, times less likely. For example, if one
+        machine starts for one job, and the count falls 20 s later, short guesses lose while it stands still,
+        and long ones lose when it falls.
+
+        Boot times change, so old evidence must not weigh for ever. Scores fade with each fall of the count
+        (time alone teaches nothing), and none stays more than `BEHIND_MAX` behind the best.
+
+        The result is the fall of the count, plus the jobs that new ones have hidden if the best guess holds.
+        """
         change = after - before
         self._changes.append(change)
         self.forget_starts(since - LATEST * GUESSES[-1])
@@ -115,7 +153,7 @@ class BootTime:
         fade = math.exp(-(change < 0) / MEMORY_FALLS)
         flow = self._flow
         for guess in self._guesses:
-            rate = min(guess.rate, 2 * flow)
+            rate = min(guess.rate, FLOW_RATES_MAX * flow)
             taken = self._booted(guess.seconds, since, at)
             if not after:  # machines that found the queue empty took nothing
                 taken = min(taken, before + rate)
@@ -123,7 +161,7 @@ class BootTime:
             chance = flowing + PAUSE_CHANCE * _skellam(change, STRAY_JOBS, taken + STRAY_JOBS)
             guess.score = fade * guess.score + math.log(chance + CHANCE_MIN)
             guess.hidden = _hidden(change, rate, taken) * flowing / chance if chance else 0.0
-            if before or change <= 3 * guess.rate + 1:
+            if before or change <= SURGE_RATES * guess.rate + 1:
                 guess.rate = max(0.0, guess.rate + RATE_GAIN * (change + taken - guess.rate))
             else:  # a flow may have just begun
                 guess.rate = FIRST_GAIN * change
@@ -153,12 +191,16 @@ class BootTime:
 
 
 def _skellam(change: int, coming: float, going: float) -> float:
-    """Return the chance of a change in the count, if so many jobs come and go on average."""
+    """Return the chance of a change in the count, if so many jobs come and go on average.
+
+    That is the sum over all pairs of Poisson counts with this difference. For small means its first terms are
+    added up. For large ones that would take too many, and a closed approximation is within a few percent.
+    """
     size = abs(change)
     product = coming * going
-    if product < 4:  # noqa: PLR2004 (up to here, eight terms of the series are enough)
+    if product < SERIES_PRODUCT_MAX:
         term = series = 1.0
-        for number in range(1, 9):
+        for number in range(1, SERIES_TERMS + 1):
             term *= product / (number * (number + size))
             series += term
         exponent = size * math.log(coming if change > 0 else going) - math.lgamma(size + 1)
@@ -169,6 +211,11 @@ def _skellam(change: int, coming: float, going: float) -> float:
 
 
 def _hidden(change: int, coming: float, going: float) -> float:
-    """Return about how many jobs went while as many came, given the change in the count."""
+    """Return about how many jobs went while as many came, given the change in the count.
+
+    If k jobs are hidden, the two counts are k and k + |change|. One more is as likely as k where k times
+    k + |change| is about the product of the means. This solves that for k, with |change| + 1 in place
+    of |change|, which makes the result right for small means too.
+    """
     size = abs(change) + 1
     return (math.sqrt(size**2 + 4 * coming * going) - size) / 2

@@ -33,6 +33,7 @@ TRIAL_SECONDS = 900.0
 VERDICT_SECONDS = 600.0
 """A verdict counts for at least this long."""
 VOTES = 3
+"""So many hosts with errors can speak for a space of any size, if fewer have done well."""
 
 
 class LocalBackOff(msgspec.Struct, frozen=True):
@@ -95,6 +96,9 @@ def _verdict(report: TargetReport, horizon: float) -> str:
 
 
 FAILED_JOBS_MIN = 2
+"""A single failed job says nothing about a host."""
+OUTLIVED_LIVES = 2
+"""A machine is sound once it has lived so many times as long as any that failed."""
 TOGETHER_SECONDS = 30.0
 """Machines that start this close to each other take jobs from the same part of the queue."""
 
@@ -122,7 +126,7 @@ class FailedJobs(msgspec.Struct, frozen=True):
     @property
     def outlived_seconds(self) -> float:
         """The age at which a machine with work has done better than they did."""
-        return 2 * self.longest_seconds + TOGETHER_SECONDS
+        return OUTLIVED_LIVES * self.longest_seconds + TOGETHER_SECONDS
 
 
 class Cause(enum.Enum):
@@ -136,6 +140,10 @@ class Cause(enum.Enum):
 
 def cause_of(failed: FailedJobs, struck_at: float, others: Iterable[TargetReport], now: float) -> Cause:
     """Blame this host if more hosts do well with the same jobs, or could take them, than fail too.
+
+    Each live host has one vote. It is *bad* if its last machine failed in the same period, and no later one
+    has outlived ours. Otherwise it is *good* if it has room or has begun a job in that period, and *busy* if
+    it only runs older jobs, which say nothing about those that fail.
 
     A job elsewhere speaks for one strike only, so it must have begun after `struck_at`.
     """
@@ -211,7 +219,11 @@ def _rate(bad: float, tried: float) -> float:
 
 
 def is_suspect(strikes: int, rate: float) -> bool:
-    """Return whether a host that is as good as the others would hardly ever get so many strikes."""
+    """Return whether a host that is as good as the others would hardly ever get so many strikes.
+
+    On such a host each round goes wrong by itself with the chance `rate`, so all do with its power. A fixed
+    number of strikes would blame sound hosts wherever many jobs fail.
+    """
     return rate**strikes < CHANCE_MAX
 
 

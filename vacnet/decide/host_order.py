@@ -77,7 +77,12 @@ def place_of(report: TargetReport, *, has_started: bool, spreads: bool = False) 
 
 
 class Line(msgspec.Struct, frozen=True):
-    """This factory's place in the line for `wanted` machines."""
+    """This factory's place in the line for `wanted` machines.
+
+    The room of all hosts is laid end to end, and cut into pieces of `wanted` machines. The hosts of the first
+    piece start theirs at once. Each later piece stands in for those before it, and starts only what is still
+    wanted after its wait. So a dead host only delays its part.
+    """
 
     wanted: int
     ahead: int
@@ -106,7 +111,11 @@ def line_of(own: Place, places: Iterable[Place], wanted: int, most: int) -> Line
 
 
 def even_part(wanted: int, places: Iterable[Place], batch: int = BATCH) -> int:
-    """Return how many machines of a burst one host takes: a `batch`, or more if the others need it to."""
+    """Return how many machines of a burst one host takes: a `batch`, or more if the others need it to.
+
+    Going from the smallest host up, one that has less room than an even part takes what it can, and the
+    others divide the rest. If all together have too little, nothing is gained by a limit.
+    """
     if wanted <= batch:
         return batch
     left = wanted

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Target
 from vacnet.decide import gpus
-from vacnet.decide.backoff import WindowState
+from vacnet.decide.backoff import DOUBLINGS_ENOUGH, WindowState
 from vacnet.decide.target_status import RESERVATION_SECONDS_MAX, Reservation, TargetStatus
 from vacnet.decide.tickets import allowance, free_tickets, looking, machines_left, priority
 from vacnet.gossip.rows import TICKETS, BackoffWindow
@@ -289,7 +289,7 @@ def patience_seconds(status: TargetStatus, *, has_free: bool = False) -> float:
         return 0.0
     if status.state is not WindowState.PROBING:
         return FILLING_SECONDS if has_free else PATIENCE_SECONDS
-    return min(PATIENCE_SECONDS_MAX, PATIENCE_SECONDS * 2.0 ** min(status.window.streak, 30))
+    return min(PATIENCE_SECONDS_MAX, PATIENCE_SECONDS * 2.0 ** min(status.window.streak, DOUBLINGS_ENOUGH))
 
 
 def haste(status: TargetStatus) -> float:
@@ -328,7 +328,12 @@ def keeps_reservation(
 
 
 def reservation_wait_seconds(room_in: float, factories: int, rng: Random) -> float:
-    """Return how long a factory waits before it reserves room that comes free within `room_in` seconds."""
+    """Return how long a factory waits before it reserves room that comes free within `room_in` seconds.
+
+    The waits elect hosts without any message: whoever reserves first is heard, and the others need not.
+    The first part grows with the logarithm of `room_in`, so that it tells seconds from minutes as well as
+    hours from a day. The second is random, and separates hosts whose room is equally near.
+    """
     near = min(max(room_in, 0.0), RESERVATION_SECONDS_MAX)
     far = FAR_SECONDS * math.log1p(near) / math.log1p(RESERVATION_SECONDS_MAX)
     # Early times are rare, so a few go first and the rest hear of them (Nonnenmacher and Biersack 1999).

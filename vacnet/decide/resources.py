@@ -14,6 +14,8 @@ from vacnet.config.model import Target
 from vacnet.decide.placement import GB, Resources
 
 GIB = 1 << 30
+DIGITS = 9
+"""Parts that are equal to so many digits are a tie, which the processors win."""
 
 
 class Resource(enum.StrEnum):
@@ -73,6 +75,6 @@ def runs_out_first(whole: Resources, targets: Sequence[Target]) -> Resource:
     def part_used(resource: Resource) -> float:
         rates = [per_processor(resource, one) for one in targets]
         total = sum(rate * one.target_share for rate, one in zip(rates, targets, strict=True))
-        return round(total / resource.amount_in(whole), 9) if all(rates) else 0.0
+        return round(total / resource.amount_in(whole), DIGITS) if all(rates) else 0.0
 
     return max((one for one in Resource if one.amount_in(whole) > 0), key=part_used)

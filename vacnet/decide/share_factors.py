@@ -19,16 +19,19 @@ import msgspec
 from vacnet.config.model import DAY_SECONDS, Target
 from vacnet.gossip.rows import PastUse
 
-FACTOR_MIN, FACTOR_MAX = 0.5, 3.0
+FACTOR_MIN = 0.5
+FACTOR_MAX = 3.0
 """Wider bounds make up for no more of a gap, but leave more processors idle."""
 FULL_LAG = 0.05
 """The lag at which a factor reaches its bound."""
-AHEAD_FACTOR, BEHIND_FACTOR = 0.8, 1.25
+AHEAD_FACTOR = 0.8
+BEHIND_FACTOR = 1.25
 """Beyond these, a target has had clearly more or less than its share."""
 TAKES_PART = 0.95
 """A target that is behind, and yet has less than this part of its plain share, cannot take more. It may be at
 a limit or short of jobs, so it does not make others look ahead."""
-SCALE_MAX, SCALE_STEPS = 4.0, 24
+SCALE_MAX = 4.0
+SCALE_STEPS = 24
 """The range in which the scale is searched, and how often that range is halved."""
 
 
@@ -137,11 +140,16 @@ def factors(
 
 
 def _factor(lag: float) -> float:
+    """Return 1 without a lag and a bound at a full one; equal steps between multiply it by the same."""
     return round(math.pow(FACTOR_MAX if lag > 0 else FACTOR_MIN, min(1.0, abs(lag))), 2)
 
 
 def _lags(parties: Sequence[_Party], capacity: float) -> list[float]:
-    """Return the lags, from -1 to 1 in units of `FULL_LAG`, at the scale at which they are even."""
+    """Return the lags, from -1 to 1 in units of `FULL_LAG`, at the scale at which they are even.
+
+    Even means that the lags, weighted by what each party has had, add up to zero. So a party that was away
+    hardly moves the scale. One that cannot take more (`TAKES_PART`) counts in that sum as at most even.
+    """
     if len(parties) == 1 or not any(one.had for one in parties):
         return [0.0] * len(parties)
     per_part = sum(one.has for one in parties) / (sum(one.part for one in parties if one.has) or 1.0)

@@ -79,7 +79,11 @@ def free_soon(processors: int, size: int, choice_seconds: float) -> int:
 
 
 class Turnover(msgspec.Struct):
-    """What the machines of a target that ended on other hosts had used, in processors x weight."""
+    """What the machines of a target that ended on other hosts had used, in processors x weight.
+
+    Two sums fade at different speeds. At a steady rate each is that rate times its time, so the slow one
+    predicts the quick one. What the quick one has beyond that is a surge.
+    """
 
     _recent: float = 0.0
     _usual: float = 0.0
@@ -214,6 +218,11 @@ def fair_shares(
 def _max_min_fair(
     contenders: Sequence[Contender], demands: Mapping[str, float], capacity: float
 ) -> dict[str, float]:
+    """Divide by weighted max-min fairness.
+
+    Targets are served in the order of their demand for each unit of share. Each gets its demand, or its
+    share of what is left if that is less. So what a modest target leaves is known before the others' turn.
+    """
     shares = {one.target: 0.0 for one in contenders}
     sharing = [one for one in contenders if one.share > 0]
     total = sum(one.share for one in sharing)

@@ -27,6 +27,7 @@ from vacnet.gossip.rows import NO_CLAIM, BackoffWindow, initial_window
 
 RANKS_IN_TURN = 8
 RANK_SECONDS = 2.0
+"""So many ranks claim one after the other, so far apart: time enough to hear of the claim before."""
 ISOLATED_PROBE_SPREAD_MAX = 60.0
 """A tenth of the shortest usual back-off. If a switch dies, its first 60 hosts probe one second apart."""
 
@@ -211,8 +212,11 @@ def allowance(status: TargetStatus, processors: int) -> float:
     return max(ALLOWANCE_MIN, ALLOWANCE_PART * processors, status.gain * proven(status))
 
 
-GROWTH_PROOFS, GROWTH_SECONDS_MAX = 1.5, 900.0
+GROWTH_PROOFS = 1.5
+GROWTH_SECONDS_MAX = 900.0
 """The next round of proofs is expected for this multiple of the time that a proof takes, at most so long."""
+GROWTH_CLAIM_SECONDS = 2 * RANK_SECONDS
+"""The time that the tickets of that round get to be claimed."""
 
 
 class Growth(msgspec.Struct):
@@ -234,7 +238,7 @@ class Growth(msgspec.Struct):
                 self._until = now + GROWTH_SECONDS_MAX
         elif size > (self._most or 0) and status.proof_at and status.proof_started_at is not None:
             seconds = status.proof_at - status.proof_started_at
-            wait = min(GROWTH_SECONDS_MAX, GROWTH_PROOFS * seconds + 2 * RANK_SECONDS)
+            wait = min(GROWTH_SECONDS_MAX, GROWTH_PROOFS * seconds + GROWTH_CLAIM_SECONDS)
             self._most = size
             self._until = now + wait * (seconds < GROWTH_SECONDS_MAX)
 
@@ -254,7 +258,11 @@ def jobs_left(status: TargetStatus, claims: Iterable[Claim]) -> int:
 
 
 def chance(status: TargetStatus, processors: int, seconds: float = DRAW_SECONDS) -> float:
-    """Return the chance, 0 to 1, that a candidate starts a machine within `seconds`."""
+    """Return the chance, 0 to 1, that a candidate starts a machine within `seconds`.
+
+    No candidate knows what the others are starting at this moment. If each starts with the chance of room
+    over candidates, all together fill the room on average, and hear of each other before the next draw.
+    """
     if not status.demand.is_known:
         room = allowance(status, processors) - looking(status)
     else:

@@ -17,6 +17,8 @@ WAIT_SECONDS = 900.0
 STARTING_PART = 0.1
 """Rounds get longer if starting workers would take more than this part of the time."""
 SLICE_SECONDS_MIN = 60.0
+SLICE_STARTS_MIN = 2
+"""No slice is shorter than that, or than so many start-ups: at least half of it is left for jobs."""
 
 
 class Party(NamedTuple):
@@ -29,7 +31,7 @@ class Party(NamedTuple):
 
     @property
     def shortest_slice(self) -> float:
-        return max(SLICE_SECONDS_MIN, 2 * self.start_seconds)
+        return max(SLICE_SECONDS_MIN, SLICE_STARTS_MIN * self.start_seconds)
 
 
 class Round(msgspec.Struct, frozen=True):
@@ -48,7 +50,12 @@ class Round(msgspec.Struct, frozen=True):
 
 
 def round_of(parties: Collection[Party]) -> Round:
-    """Return the round of those targets that are due less than a machine."""
+    """Return the round of those targets that are due less than a machine.
+
+    The target with the smallest part rests longest, so the round is as long as makes that rest
+    `WAIT_SECONDS`. Each target starts up once in a round, which may call for a longer one. Parts that add up
+    to several machines run side by side. Slices that are raised to their shortest make the others wait more.
+    """
     if not parties:
         return Round()
     machines = max(1.0, sum(one.part for one in parties))

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 import msgspec
 
 from vacnet.decide import placement
+from vacnet.decide.backoff import DOUBLINGS_ENOUGH
 from vacnet.decide.target_status import TargetReport
 
 
@@ -79,7 +80,9 @@ class AwaitedRoom(msgspec.Struct):
             rest = placement.REST_SECONDS
             if asks_again and not has_room:
                 waited = now - (self.asked_at or now)
-                rest = min(placement.PATIENCE_SECONDS_MAX, waited * (2 ** min(self.rounds, 30) - 1))
+                rest = min(
+                    placement.PATIENCE_SECONDS_MAX, waited * (2 ** min(self.rounds, DOUBLINGS_ENOUGH) - 1)
+                )
             self.rest_until = now + rest
             self.rounds = self.rounds + 1
             self.try_again(self.rest_until)

@@ -194,13 +194,19 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
     # --- the choice -------------------------------------------------------------------------------------
 
     def choose(self, needed: int, for_idle: int) -> Leavers:
-        """Return the fewest machines that make room for so many, or idle ones for up to `for_idle`."""
+        """Return the fewest machines that make room for so many, or idle ones for up to `for_idle`.
+
+        Machines that are leaving already count first. Then each rule of the module adds machines until there
+        is room for as many as that rule grants. A later choice can make an earlier one needless, so at the
+        end all are dropped without which as many fit. If none would fit, nobody is asked.
+        """
         definition = self.taker.definition
         now = self.check.now
         allowed = math.inf
         if most := definition.max_machines_per_factory:
             allowed = most - self.taker.local.counts(now).unfinished
-        needed, wanted = int(min(needed, allowed)), int(min(max(needed, for_idle), allowed))
+        wanted = int(min(max(needed, for_idle), allowed))
+        needed = int(min(needed, allowed))
         if wanted <= 0:
             return Leavers()
         leaving = [pair for pair in self._asked if pair[1].is_leaving]
@@ -278,7 +284,12 @@ class _Choice(msgspec.Struct):
                 self.add([pair])
 
     def _gives(self, giver: ScheduledTarget, machine: OwnMachine, coming: int) -> bool:
-        """Return whether a target gives up a machine to the taker, which has so many `coming`."""
+        """Return whether a target gives up a machine to the taker, which has so many `coming`.
+
+        Both are judged as they will stand after the moves that are decided. The giver gives if it keeps its
+        own part and the taker stays within its own, if it keeps its fair share, or if rounding it down is
+        fairer. Between groups, the giver's group must have too much as well.
+        """
         givers = self.givers
         taker = self.givers.taker
         rules = self.givers.rules
@@ -317,6 +328,11 @@ class _Choice(msgspec.Struct):
         return self.room_for > 0
 
     def _slice_end(self, giver: ScheduledTarget, machine: OwnMachine) -> float:
+        """Return from when a machine can be asked to leave for the taker's turn; infinity for never.
+
+        A slice begins when the machine is created. It ends early once the taker has waited for a whole rest,
+        but never before the machine has had time to start up and work.
+        """
         givers = self.givers
         taker = self.givers.taker
         resource = self._resource_of(giver)

@@ -18,7 +18,7 @@ from vacnet.agent.claims import RoomDemand
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.long_running.minimum import fits_beside_minimums
 from vacnet.agent.members import CountedMembers
-from vacnet.agent.room.standing import ROUNDING, Standings
+from vacnet.agent.room.standing import DIGITS, ROUNDING, Standings
 from vacnet.agent.room.staying_back import stays_back
 from vacnet.api.rules import LACKS_ROOM, Rule
 from vacnet.decide import placement
@@ -65,7 +65,12 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
         return Standings(self.capacity.targets, self.space_capacity, weight, self.members.rules)
 
     def quota(self, target: ScheduledTarget) -> Quota:
-        """Return how many machines of a target the whole space may keep room for."""
+        """Return how many machines of a target the whole space may keep room for.
+
+        Kept room stands idle, so that is the least of three numbers: what the target lacks of its share,
+        what its window would start, and what its caps and other targets allow. Pilots go by their share among
+        all that may have work. Counted jobs are certain, so they also get what others have no work for.
+        """
         status = target.space.status
         settings = self.capacity.host.settings
         startable = placement.startable(status, self.space_processors, settings.factory)
@@ -87,7 +92,7 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
             return quota
         standing = self._standings.of(Resource.PROCESSORS)[target.name]
         lack = -standing.surplus - status.processors_awaited * settings.weight
-        return replace(quota, unused=max(0.0, round(lack - quota.deficit, 6)))
+        return replace(quota, unused=max(0.0, round(lack - quota.deficit, DIGITS)))
 
     def _workers_round_down(self, target: ScheduledTarget) -> bool:
         """Return whether a further machine is a long-running worker, or needs the room of one.

@@ -24,7 +24,9 @@ from vacnet.decide.shares import fair_shares
 from vacnet.decide.tickets import NO_CAP
 from vacnet.decide.time_slices import Party, Round, round_of
 
+DIGITS = 6
 ROUNDING = 1e-6
+"""Amounts that agree in so many decimal places are equal: shares are floats, and machines are whole."""
 
 
 class Standing(msgspec.Struct):
@@ -117,7 +119,12 @@ class Standings(msgspec.Struct, dict=True):
         return groups
 
     def _work_out(self, resource: Resource) -> dict[str, Standing]:
-        """Divide a resource. Of any but processors, the space has as much as machines use now."""
+        """Divide a resource. Of any but processors, the space has as much as machines use now.
+
+        Rows count only processors, so other amounts follow from what the target has for each processor.
+        A target demands what it has, plus the machines that it has shown work for, as far as hosts could run
+        them. `fair_shares` then divides the capacity among these demands.
+        """
         contenders = []
         demands = {}
         sizes = {}
@@ -156,7 +163,7 @@ class Standings(msgspec.Struct, dict=True):
             lacked = [one for one in lacked if one is Resource.PROCESSORS or self._is_heavy(target, one)]
         if len(lacked) <= 1:
             return next(iter(lacked), Resource.PROCESSORS)
-        return min(lacked, key=lambda one: round(self.of(one)[target.name].machines_due, 6))
+        return min(lacked, key=lambda one: round(self.of(one)[target.name].machines_due, DIGITS))
 
     @cached_property
     def _counts_jobs(self) -> bool:

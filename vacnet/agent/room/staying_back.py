@@ -14,7 +14,11 @@ from vacnet.decide import placement, resources
 
 
 def stays_back(target: ScheduledTarget, capacity: Capacity, standings: Standings, now: float) -> bool:
-    """Return whether a target leaves this host's free room to one to which it has lately given way."""
+    """Return whether a target leaves this host's free room to one to which it has lately given way.
+
+    Lacking one worker may be mere rounding, which the next request would undo. So the target comes back only
+    if it lacks more while the taker has its share, or if it needs the worker whatever the shares say.
+    """
     if not (recent := [one for one in target.gave_way.values() if now < one.until]):
         return False
     is_urgent = target.starvation.is_starved or target.demand.for_minimum or target.awaited.processors

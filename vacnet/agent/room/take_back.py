@@ -27,7 +27,7 @@ from vacnet.agent.room.givers import GUESS_SECONDS, Givers, Leavers
 from vacnet.agent.room.standing import Standings
 from vacnet.api.rules import LACKS_ROOM
 from vacnet.decide import placement, tickets
-from vacnet.decide.backoff import WindowState
+from vacnet.decide.backoff import DOUBLINGS_ENOUGH, WindowState
 from vacnet.decide.resources import Resource
 from vacnet.decide.rule_version import Rules
 from vacnet.decide.time_slices import WAIT_SECONDS
@@ -61,7 +61,19 @@ class TakeBack(msgspec.Struct, dict=True):
         return sorted(targets, key=lambda one: (not one.demand.for_minimum, one.starvation.since))
 
     def review(self, target: ScheduledTarget) -> Iterator[Request]:
-        """Move the room that this host awaits for a target one step on."""
+        """Move the room that this host awaits for a target one step on.
+
+        The fields of `AwaitedRoom` say which step it is at, and `due` when that ends:
+
+        | step | shown by | lasts for |
+        | --- | --- | --- |
+        | patience | `patience_seconds` | `_patience_seconds`, since room may come by itself |
+        | others go first | `has_turn` | `_wait_seconds`: the host that disturbs least waits least |
+        | announced | `processors` | `claim_wait_seconds`, to hear of hosts that announced at once |
+        | asked | `asked_at` | as long as the machines get to leave, and a margin |
+
+        Who would leave is worked out anew after each wait, so nobody is asked for a need that has passed.
+        """
         room = target.awaited
         if target.space.is_dormant:
             room.reset()
@@ -166,7 +178,8 @@ class TakeBack(msgspec.Struct, dict=True):
             return placement.PATIENCE_SECONDS  # only machines without a job would give way
         if failures > 1:
             return min(
-                placement.PATIENCE_SECONDS_MAX, placement.PATIENCE_SECONDS * 2.0 ** min(failures - 1, 30)
+                placement.PATIENCE_SECONDS_MAX,
+                placement.PATIENCE_SECONDS * 2.0 ** min(failures - 1, DOUBLINGS_ENOUGH),
             )
         return 0.0 if status.has_known_jobs else placement.PATIENCE_SECONDS
 
@@ -178,7 +191,12 @@ class TakeBack(msgspec.Struct, dict=True):
         return givers.choose(needed, for_idle)
 
     def _needed(self, target: ScheduledTarget, short: int, patience_seconds: float) -> int:
-        """Return for how many machines there is no room anywhere, and no other host goes first to make it."""
+        """Return for how many machines there is no room anywhere, and no other host goes first to make it.
+
+        Hosts that announced earlier go first, and of those that announced at once, the better priority. Each
+        host subtracts only those ahead of it, so together they make the room once. A host whose awaited room
+        has not changed for `patience_seconds` is stuck behind a long job, and is not counted on.
+        """
         status = target.space.status
         factory = self.capacity.host.settings.factory
         room = target.awaited
