@@ -47,14 +47,14 @@ class _Pool:
         self._usual = asyncio.Semaphore(1)
         self._others = asyncio.Semaphore(CONNECTIONS_MAX - 1)
 
-    async def fetch(self, query: str, login: Login) -> Rows:
+    async def fetch(self, query: str, settings: str, login: Login) -> Rows:
         """Return the result of a query; raises `UnavailableError`."""
         turn = await self._wait_for_turn()
         try:
             self.drop_idle(opened_before=time.monotonic() - RECONNECT_SECONDS)
             connection = self._idle.pop() if self._idle else await login.connect()
             try:
-                result = await _run(connection, query)
+                result = await _run(connection, query, settings)
             except BaseException:
                 connection.drop()
                 self.drop_idle()  # they lead to the same server
@@ -93,6 +93,7 @@ class PostgresqlClient(Client):
         self._key = address, ca_file
         self._login = Login(address, ca_file)
         self._query = queue.query
+        self._settings = _settings(address)
         self._last: Count | None = None
 
     async def count(self) -> Count:
@@ -101,7 +102,7 @@ class PostgresqlClient(Client):
         pool = _POOLS[self._key]
         last = self._last
         pool.clients.add(self)
-        waiting, running = _read_counts(await pool.fetch(self._query, self._login))
+        waiting, running = _read_counts(await pool.fetch(self._query, self._settings, self._login))
         has_moved = last is not None and (waiting < last.waiting or running != last.running)
         self._last = Count(waiting, running, has_moved)
         return self._last
@@ -115,9 +116,10 @@ class PostgresqlClient(Client):
 
 async def why_rows_hidden(queue: Queue, ca_file: str) -> Problem | None:
     """Call this if a query has counted no jobs. Without `row_security`, the server refuses to filter rows."""
-    connection = await Login(postgresql_address.parse(queue.url), ca_file).connect()
+    address = postgresql_address.parse(queue.url)
+    connection = await Login(address, ca_file).connect()
     try:
-        result = await _run(connection, queue.query, f"{_LIMITS} SET LOCAL row_security = off;")
+        result = await _run(connection, queue.query, f"{_settings(address)} SET LOCAL row_security = off;")
     finally:
         connection.drop()
     if not (isinstance(result, Problem) and result.code == "queue.forbidden"):
@@ -126,7 +128,16 @@ async def why_rows_hidden(queue: Queue, ca_file: str) -> Problem | None:
     return Problem("queue.rows-hidden", text, "submit a job, and see whether `vacnet why` counts it")
 
 
-async def _run(connection: Connection, query: str, settings: str = _LIMITS) -> Rows | Problem:
+def _settings(address: Address) -> str:
+    """Return the statements that precede a query. A pooler would refuse the search path at the login."""
+    if not address.search_path:
+        return _LIMITS
+    # The usual schemas follow, because the workers' library may ignore the parameter that another one reads.
+    path = f"concat_ws(',', '{address.search_path}', nullif(current_setting('search_path'), ''))"
+    return f"{_LIMITS} SELECT set_config('search_path', {path}, true);"
+
+
+async def _run(connection: Connection, query: str, settings: str) -> Rows | Problem:
     """Return the result, or what is wrong with the query. After an exception, the connection is useless."""
     result: Rows | Problem
     try:

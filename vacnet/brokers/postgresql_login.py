@@ -67,6 +67,11 @@ _POOLER_REFUSALS = {
     "authentication failed": WRONG_PASSWORD,
     "no such database": _NO_DATABASE,
     "unsupported startup parameter": _BAD_OPTIONS,
+    "statement pooling": Problem(
+        "queue.no-transactions",
+        "PgBouncer is in statement mode, and refuses the read-only transaction in which the query runs",
+        "set pool_mode = transaction for the user or database in url, or point url directly to PostgreSQL",
+    ),
 }
 """PgBouncer gives all its errors the same SQLSTATE."""
 
@@ -197,9 +202,10 @@ def _explain_login(error: Exception) -> Problem:
 
 def explain_failure(error: BaseException) -> Problem:
     """Say why a connection failed. The server's words are not quoted: they may repeat a part of url."""
-    if isinstance(error, asyncpg.ProtocolViolationError):
+    said = error.__cause__ if isinstance(error, asyncpg.ConnectionDoesNotExistError) else error
+    if isinstance(said, asyncpg.ProtocolViolationError):
         for words, problem in _POOLER_REFUSALS.items():
-            if words in str(error):
+            if words in str(said):
                 return problem
     problem = explain(error)
     if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLCertVerificationError):

@@ -1,6 +1,6 @@
-"""Parses the address of a PostgreSQL database, as libpq, SQLAlchemy and Node's pg write it.
+"""Parses the address of a PostgreSQL database, as libpq and the libraries of workers write it.
 
-It may come from a secret variable, so messages quote nothing of it.
+It may come from a secret variable, so messages quote none of its values.
 """
 
 import enum
@@ -16,10 +16,28 @@ HOSTS_MAX = 5
 _PORT_MAX = 65_535
 _USUAL_PORT = "5432"
 _USUAL_SOCKETS = "/var/run/postgresql"
-_URL = re.compile(r"(?:postgres|postgresql|postgis)(?:\+\w+)?://(.*?)(?:\?(\w+=.*)?)?", re.IGNORECASE)
+_SCHEMES = "postgres|postgresql|postgis|pgsql|psql|ecto|timescale"
+_URL = re.compile(rf"(?:{_SCHEMES})(?:\+\w+)?://(.*?)(?:\?(\w+=.*)?)?", re.IGNORECASE)
 _HOST = re.compile(r"(?:\[(?P<ipv6>[^\]]+)\]|(?P<name>[^:\[\]]*))(?::(?P<port>[^:]*))?")
 _PLUS_FOR_SPACE = re.compile(r"(?<=-c)\+|\+(?=-)")
 """SQLAlchemy and Node write a space as a plus. For libpq, a plus in a value is itself."""
+_SCHEMA = r'(?:[\w$-]+|"[\w$ .-]+")'
+_SEARCH_PATH = re.compile(rf" *{_SCHEMA}(?: *, *{_SCHEMA})* *")
+"""Admits nothing that would end a string in SQL."""
+_SCHEMA_PARAMETERS = {"search_path": "{}", "currentSchema": "{}", "schema": '"{}"'}
+"""Those of asyncpg and pgx, of JDBC, and of Prisma, which takes one name as it is written."""
+_READ = re.compile(
+    r"host|port|user|password|dbname|database|options|channel_binding|ssl(mode|rootcert|cert|key|password)?"
+)
+_OF_WORKERS = re.compile(
+    r"""
+    \w*timeout | \w*pool\w* | \w*cache\w* | \w*keepalive\w* | \w*application_?name | (client_)?encoding
+    | connection_limit | conn_\w+ | queue_(target|interval) | pgbouncer | prepare\w* | reconnect
+    | target_session_attrs | load_balance_hosts | uselibpqcompat
+    """,
+    re.VERBOSE | re.IGNORECASE,
+)
+"""These tune the workers' connections. They change neither what a query sees nor who can read it."""
 _MALFORMED = "url has no valid host and port (in a password, encode ? and % as %3F and %25)"
 
 
@@ -55,6 +73,8 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
     database: str
     server_options: str
     """Such as `-c search_path=shop`."""
+    search_path: str
+    """The schemas in which workers look for tables, as a list in SQL without single quotes."""
     ssl_mode: SslMode
     root_certificate: str
     certificate: str
@@ -63,17 +83,12 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse(url: str) -> Address:
-    """Ignore unknown parameters, which belong to the workers' library; raises `RefusedError`."""
-    found = _URL.fullmatch(url.strip())
-    if found is None:
-        raise RefusedError(
-            "url must begin with postgresql:// or postgres:// (other databases need a work_command)"
-        )
+    """Leave out the `ignored_parameters`; raises `RefusedError`."""
+    start, pairs = _split(url)
     # A password that is filled in from a variable is not encoded, so it may contain @ and /.
-    login, _, place = found[1].rpartition("@")
+    login, _, place = start.rpartition("@")
     user, _, password = login.partition(":")
     hosts, _, database = place.partition("/")
-    pairs = [[unquote(part) for part in pair.partition("=")[::2]] for pair in (found[2] or "").split("&")]
     options = {name: value for name, value in pairs if value}
     if unread := {"hostaddr", "service", "passfile", "sslcrl", "sslcrldir"} & options.keys():
         raise RefusedError(f"{min(unread)} in url is not supported")
@@ -86,14 +101,44 @@ def parse(url: str) -> Address:
         hosts=parsed_hosts,
         user=user,
         password=options.get("password", unquote(password)),
-        database=options.get("dbname", unquote(database)) or user,
+        database=options.get("dbname", unquote(database)) or options.get("database", user),
         server_options=_PLUS_FOR_SPACE.sub(" ", options.get("options", "")),
+        search_path=",".join(filter(None, (_schemas(name, value) for name, value in options.items()))),
         ssl_mode=_parse_ssl_mode(options),
         root_certificate="" if root_certificate == "system" else root_certificate,
         certificate=options.get("sslcert", ""),
         key=options.get("sslkey", ""),
         key_password=options.get("sslpassword", ""),
     )
+
+
+def ignored_parameters(url: str) -> list[str]:
+    """Return the names of those that `parse` leaves out, although they may matter for a count."""
+    _, pairs = _split(url)
+    return sorted(
+        {
+            name
+            for name, value in pairs
+            if value and not (_READ.fullmatch(name) or _OF_WORKERS.fullmatch(name) or _schemas(name, value))
+        }
+    )
+
+
+def _split(url: str) -> tuple[str, list[tuple[str, str]]]:
+    """Return what is between the scheme and the parameters, and their names and values."""
+    found = _URL.fullmatch(url.strip())
+    if found is None:
+        raise RefusedError(
+            "url must begin with postgresql:// or postgres:// (other databases need a work_command)"
+        )
+    parameters = (pair.partition("=") for pair in (found[2] or "").split("&"))
+    return found[1], [(unquote(name), unquote(value)) for name, _, value in parameters]
+
+
+def _schemas(name: str, value: str) -> str:
+    """Return the search path that a parameter sets; empty if it sets none, or one that is not understood."""
+    path = _SCHEMA_PARAMETERS.get(name, "").format(value.replace("+", " "))
+    return path if _SEARCH_PATH.fullmatch(path) else ""
 
 
 def _parse_hosts(before_path: str, in_parameter: str, ports: str) -> tuple[tuple[str, int], ...]:

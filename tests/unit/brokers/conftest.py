@@ -1,12 +1,14 @@
 """Servers whose replies are replayed (see `replay.py`), and a clock that a test can move."""
 
 import os
+import ssl
 import time
 from contextlib import AsyncExitStack
 
 import pytest
 
 from tests.engines.loopback import only_loopback
+from tests.integration.queues.brokers import make_certificate
 from tests.left_out import leave_out
 from tests.unit.brokers.polling import Polled
 from tests.unit.brokers.redis_replay import Redis, Sentinel
@@ -33,6 +35,21 @@ class Clock:
         return self._monotonic() + self._skipped
 
 
+class Certificate:
+    """One for 127.0.0.1 that is its own authority."""
+
+    def __init__(self, directory):
+        self.path, self.key = make_certificate(directory)
+
+    def for_server(self, *, needs_one_from_client=False):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(self.path, self.key)
+        if needs_one_from_client:
+            context.load_verify_locations(self.path)
+            context.verify_mode = ssl.CERT_REQUIRED
+        return context
+
+
 @pytest.fixture
 def clock(monkeypatch):
     made = Clock()
@@ -47,6 +64,17 @@ def own_network():
         leave_out("brokers", "only root makes the network name space that they run in")
     with only_loopback():
         yield
+
+
+@pytest.fixture(autouse=True)
+def no_public_authorities(monkeypatch):
+    """No server here needs them, and loading them takes longer than most tests do."""
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
+
+
+@pytest.fixture(scope="session")
+def certificate(tmp_path_factory):
+    return Certificate(tmp_path_factory.mktemp("certificate"))
 
 
 @pytest.fixture(params=[pytest.param(REAL, marks=pytest.mark.engine("redis")), REPLAYED])

@@ -17,12 +17,26 @@ import socket
 from collections import Counter, defaultdict
 from contextlib import suppress
 from functools import cache
+from pathlib import Path
+
+from tests import wording
 
 REAL = "real_server"
 REPLAYED = "replayed"
 CLOSED = b"(closed)"
 """Ends a reply after which the server has closed the connection."""
 _HINT = "RECORD_REPLIES=1 records the replies again"
+
+
+def _name_of_both(test_name):
+    """Return the name that the two runs of a test share."""
+    return re.sub(rf"\[({REAL}|{REPLAYED})\]|({REAL}|{REPLAYED})-", "", test_name)
+
+
+def check_wording(problem):
+    """Do what `wording.check` does, with one record for both runs of the test. Call it once in a test."""
+    path, _, name = os.environ["PYTEST_CURRENT_TEST"].rpartition(" ")[0].partition("::")
+    wording.check_named(f"{Path(path).stem}: {_name_of_both(name)}", f"[{problem.code}] {problem}")
 
 
 def as_text(data):
@@ -45,7 +59,7 @@ class Recording:
     def __init__(self, test, server):
         self._test = test
         self._path = test.path.parent / "replies" / f"{test.path.stem}.txt"
-        self._name = re.sub(rf"\[({REAL}|{REPLAYED})\]|({REAL}|{REPLAYED})-", "", test.name) + f": {server}"
+        self._name = f"{_name_of_both(test.name)}: {server}"
 
     def read(self):
         """Return the lists of replies by step and request."""
@@ -81,8 +95,8 @@ class StandIn:
         self.real_port = real_port
         self.requests = []
         """All that have come, as text."""
-        self.hangs = False
-        """While this is true, a connection gets no more replies once it has sent a request."""
+        self.held = 0
+        """How many requests have come while it hung."""
         self.clients = {}
         """The open connections, by their number. The first has 1."""
         self.accepted = 0
@@ -93,6 +107,8 @@ class StandIn:
         self._unrecorded = []
         self._to_real = {}
         self._lock = asyncio.Lock()
+        self._answers = asyncio.Event()
+        self._answers.set()
         self._tasks = []
         self._listener = None
         self._reserved = socket.socket()  # so that nobody else gets the port while the stand-in is stopped
@@ -109,6 +125,13 @@ class StandIn:
         """Refuse connections until `start`. The data stay."""
         self._listener.close()
         self.disconnect()
+
+    def hang(self):
+        """Hold back all replies until `resume`."""
+        self._answers.clear()
+
+    def resume(self):
+        self._answers.set()
 
     def disconnect(self):
         for client in self.clients.values():
@@ -170,7 +193,7 @@ class StandIn:
             if self.real_port:
                 self._to_real[number] = await asyncio.open_connection("127.0.0.1", self.real_port)
             self.clients[number] = writer
-            with suppress(ConnectionError, asyncio.IncompleteReadError):
+            with suppress(OSError, asyncio.IncompleteReadError):
                 while await self._answer(number, reader, writer):
                     pass
         finally:
@@ -183,9 +206,8 @@ class StandIn:
         """Return whether the connection stays open."""
         request, data = await self.read_request(reader)
         self.requests.append(request)
-        if self.hangs:
-            await reader.read()
-            return False
+        self.held += not self._answers.is_set()
+        await self._answers.wait()
         async with self._lock:
             reply = await self.reply(number, request, data)
         if reply is None:

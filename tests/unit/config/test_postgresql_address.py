@@ -3,7 +3,7 @@
 import pytest
 
 from tests import wording
-from vacnet.config.postgresql_address import SslMode, parse
+from vacnet.config.postgresql_address import SslMode, ignored_parameters, parse
 from vacnet.config.queue import QUEUE
 from vacnet.config.values import RefusedError
 
@@ -64,6 +64,53 @@ def test_the_connection_is_as_well_protected_as_the_address_asks(options, mode):
 @pytest.mark.parametrize("options", ["-c%20a%3D1%20--b%3DUTC+3", "-c+a%3D1+--b%3DUTC%2B3"])
 def test_the_words_of_options_are_separated_as_by_libpq_or_by_sqlalchemy(options):
     assert parse(f"postgresql://u@db/shop?options={options}").server_options == "-c a=1 --b=UTC+3"
+
+
+@pytest.mark.parametrize("scheme", ["ecto", "pgsql", "psql", "timescale"])
+def test_the_schemes_of_other_libraries_mean_postgresql(scheme):
+    assert parse(f"{scheme}://u:p@db/shop?pool_size=10") == parse("postgresql://u:p@db/shop")
+
+
+@pytest.mark.parametrize(
+    ("end", "database"),
+    [("?database=shop", "shop"), ("/other?database=shop", "other")],
+    ids=["alone", "both"],
+)
+def test_the_parameter_database_counts_only_without_a_path_as_in_asyncpg(end, database):
+    assert parse(f"postgresql://u@db{end}").database == database
+
+
+@pytest.mark.parametrize(
+    ("parameter", "path"),
+    [
+        pytest.param("", "", id="none"),
+        pytest.param("search_path=shop", "shop", id="asyncpg"),
+        pytest.param("search_path=%22%24user%22%2C+shop", '"$user", shop', id="an encoded list"),
+        pytest.param("currentSchema=a,b", "a,b", id="JDBC"),
+        pytest.param("schema=My-Shop", '"My-Shop"', id="Prisma"),
+        pytest.param("search_path=it's", "", id="a quote"),
+        pytest.param("schema=a%5C", "", id="a backslash"),
+        pytest.param("search_path=a,", "", id="no list"),
+    ],
+)
+def test_the_search_path_is_found_as_the_libraries_of_workers_write_it(parameter, path):
+    assert parse(f"postgresql://u@db/shop?{parameter}").search_path == path
+
+
+@pytest.mark.parametrize(
+    ("parameters", "names"),
+    [
+        pytest.param("sslmode=require&options=-ca%3D1&schema=shop", [], id="read"),
+        pytest.param("pool_size=5&connect_timeout=3&pgbouncer=true&application_name=a", [], id="harmless"),
+        pytest.param("role=", [], id="empty"),
+        pytest.param("timezone=UTC&role=worker", ["role", "timezone"], id="settings of the server"),
+        pytest.param("user=u&app.tenant=7", ["app.tenant"], id="a setting of the application"),
+        pytest.param("sslaccept=strict", ["sslaccept"], id="stricter TLS"),
+        pytest.param("search_path=it's", ["search_path"], id="a search path that is not understood"),
+    ],
+)
+def test_a_parameter_that_may_matter_is_not_dropped_silently(parameters, names):
+    assert ignored_parameters(f"postgresql://u@db/shop?{parameters}") == names
 
 
 MISTAKES = {

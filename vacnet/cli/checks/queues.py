@@ -15,7 +15,9 @@ from vacnet.cli.checks.worker_flags import check_flags
 from vacnet.config.libraries.kinds import QueueKind
 from vacnet.config.libraries.library import UNSEEN
 from vacnet.config.model import Target
+from vacnet.config.postgresql_address import ignored_parameters
 from vacnet.config.queue import Queue, Server, Service
+from vacnet.config.text import clean
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
 from vacnet.machines.driver import UnavailableError
@@ -62,6 +64,8 @@ class QueueChecks:
             problems = list(failover.problems(with_outages=True))  # a misspelt address looks like an outage
         finally:
             await counter.close()
+        if queue.kind is QueueKind.POSTGRESQL:
+            problems += _check_parameters(failover.queue.url)
         if queue.kind is QueueKind.POSTGRESQL and not count.waiting:
             from vacnet.brokers.postgresql import why_rows_hidden  # most sites need no client of PostgreSQL
 
@@ -89,6 +93,18 @@ class QueueChecks:
         counted = [self._counted[one.name] for one in targets if one.name in self._counted]
         others = [one for one in targets if one.name not in self._counted]
         return await find_uncounted(counted, others, self._ca_file)
+
+
+def _check_parameters(url: str) -> Iterator[Problem]:
+    """Call this only after a login: until then, a parameter may be the rest of a password with `&`."""
+    if names := ignored_parameters(url):
+        listed = clean(", ".join(names))
+        text = f"vacnet ignores {listed} in the queue's url, so it may count other jobs than workers see"
+        remedy = (
+            "write a setting of the server as options=-cNAME%3DVALUE, and one for TLS as sslmode; "
+            "for anything else, give `queue` a url without it"
+        )
+        yield Problem("queue.ignored-parameter", text, remedy)
 
 
 async def _check_worker(target: Target, queue: Queue) -> list[Found]:
