@@ -68,4 +68,6 @@ class Site:
 
     @property
     def lacks_room(self):
-        return any(node.agent.scheduler.targets["app"].rollout.lacks_room(node.now) for node in self.nodes)
+        return any(
+            node.agent.scheduler.targets["app"].rollout.vacancies.is_stalled(node.now) for node in self.nodes
+        )

@@ -27,7 +27,9 @@ def said(site):
 
 
 def message(site):
-    return next(describe_fault(one.rollout.fault) for one in targets(site) if one.rollout.fault)
+    return next(
+        describe_fault(one.rollout.verdicts.fault) for one in targets(site) if one.rollout.verdicts.fault
+    )
 
 
 # --- good versions ----------------------------------------------------------------------------------------

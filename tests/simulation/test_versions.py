@@ -88,7 +88,7 @@ def test_a_new_target_that_crashed_before_the_order_fails_its_trial(monkeypatch)
 def test_only_a_host_with_the_new_version_takes_the_trial_whatever_ran_on_the_others(monkeypatch):
     site = site_of(monkeypatch, 6, 2, NO_JOBS)
     for node in site.nodes:
-        app(node).rollout.has_run = True
+        app(node).rollout.verdicts.has_run = True
     push(site, NEW, site.nodes[3:4])
     site.watch(5)
     set_facts(site.nodes[3], trials=frozenset({"app"}))
@@ -102,7 +102,9 @@ def try_all(site, names, seconds):
     for name in names:
         site.deploy(NEW, target=name)
     for _ in range(seconds):
-        over = {name for name in names if any(app(node, name).rollout.has_run for node in site.nodes)}
+        over = {
+            name for name in names if any(app(node, name).rollout.verdicts.has_run for node in site.nodes)
+        }
         due = [app(first, name) for name in names if name not in over]
         if not due or (given_up := orders.follow(due, over, first.agent.scheduler.space_free, first.now)):
             break
@@ -194,7 +196,7 @@ def test_a_worker_on_trial_ceases_to_count_when_its_host_falls_behind(monkeypatc
     set_facts(other, versions={"app": versions.edited(2)})
     site.deploy(b"newer", [other])
     site.watch(60)
-    assert app(other).rollout.has_run
+    assert app(other).rollout.verdicts.has_run
     assert not any(row.on_trial for row in site.rows())
 
 

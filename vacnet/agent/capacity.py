@@ -108,7 +108,7 @@ class ScheduledTarget(msgspec.Struct):
     @property
     def may_roll_out(self) -> bool:
         """Return whether it may have machines to replace, or awaits the first one of a new revision."""
-        return self.has_long_running or self.has_spares or self.rollout.has_run is False
+        return self.has_long_running or self.has_spares or self.rollout.verdicts.has_run is False
 
     @property
     def refresh_at(self) -> float:

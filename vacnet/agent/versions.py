@@ -73,7 +73,7 @@ def _runs_elsewhere(target: ScheduledTarget, includes: int) -> bool:
 def runs_version(target: ScheduledTarget, capacity: Capacity) -> bool:
     """Return whether this host can run its version of a target, at the latest when it has room."""
     local = target.local
-    crashes = local.failed_last() and not target.rollout.has_run
+    crashes = local.failed_last() and not target.rollout.verdicts.has_run
     is_fit = local.fitness is not Fitness.UNFIT and not crashes
     return is_fit and placement.fits(target.definition, capacity.whole()) > 0
 
@@ -95,7 +95,7 @@ def has_run(target: ScheduledTarget) -> bool:
     """Return whether a worker of the newest version has passed on a live host."""
     own = target.rollout
     others = (one.row.rollout.has_run for one in target.space.others() if one.live)
-    return bool(own.has_run and not own.is_behind) or any(others)
+    return bool(own.verdicts.has_run and not own.is_behind) or any(others)
 
 
 def review_trial(target: ScheduledTarget, facts: HostFacts) -> bool:

@@ -39,7 +39,7 @@ def rollout_of(target: ScheduledTarget, now: float) -> RolloutState | None:
         outdated=outdated,
         on_trial=on_trial,
         is_stopped=is_stopped,
-        lacks_room=target.rollout.lacks_room(now),
+        lacks_room=target.rollout.vacancies.is_stalled(now),
         fault=max(row.fault for row in rows).word if is_stopped else "",
         waits_for=max(row.waits_for for row in rows).word,
     )

@@ -15,6 +15,7 @@ from tests.integration.queues.brokers import PASSWORD, Redis
 from tests.integration.queues.reporting import NAME
 from tests.integration.queues.test_redis import RIGHTS, add_user
 from tools.waiting import eventually
+from vacnet.agent.long_running.phase import Phase
 from vacnet.agent.workers.news import Results
 from vacnet.brokers.connections import BYTES_MAX
 from vacnet.brokers.workers import subscription
@@ -43,7 +44,7 @@ def listeners(redis):
 
 async def rolling_out(host, *flags):
     """Return a machine whose worker starts during a rollout, and that worker."""
-    host.rollout.is_stopped = True
+    host.rollout.verdicts.is_stopped = True
     machine, worker = host.start(*flags)
     await host.until(machine)
     return machine, worker
@@ -109,12 +110,12 @@ async def test_events_are_read_only_during_a_rollout_and_count_once(site, report
     machine = host.start_without_sandbox()
     app.submit()
     assert ((await host.until(machine, done=1)).results, listeners(redis)) == (None, 0)
-    host.rollout.is_judging = True
+    host.rollout.progress.phase = Phase.REPLACING
     await host.wait(lambda _: listeners(redis) and listeners(replica))
     app.submit(FAILS)
     await host.until(machine, done=2)
     assert (await host.until(machine)).results == Results(0, 1)
-    host.rollout.is_judging = False
+    host.rollout.progress.phase = Phase.IDLE
     await host.until(machine, results=None)
     await host.wait(lambda _: not listeners(redis))
 
@@ -124,7 +125,7 @@ async def test_the_start_of_the_first_new_worker_begins_the_reading(site, report
     redis = Redis(site)
     host = reporter(Application(site, "celery", redis.url))
     running = asyncio.create_task(host.reader.run())
-    host.rollout.is_judging = True
+    host.rollout.progress.phase = Phase.REPLACING
     host.add_machine()
     host.reader.note_start()
     await eventually(lambda: listeners(redis), poll_seconds=0.1)

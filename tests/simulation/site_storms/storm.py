@@ -104,7 +104,7 @@ class Storm:
             for uuid in [uuid for uuid, worker in node.workers.items() if worker.jobs]:
                 node.end(uuid, "200 done")
             for target in node.agent.scheduler.targets.values() if node.agent else ():
-                target.rollout.forget_failures(since=node.now)  # those that were on trial did not fail
+                target.rollout.verdicts.forget_failures(since=node.now)  # those on trial did not fail
 
     # --- faults -----------------------------------------------------------------------------------------
 

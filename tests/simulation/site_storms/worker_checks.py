@@ -56,7 +56,7 @@ class WorkerChecks:
             return
         worker = node.machines[what.uuid]
         known = node.agent.scheduler.targets[worker.target]
-        vacating = {one.uuid for vacancy in known.rollout.vacancies for one in vacancy.machines}
+        vacating = {one.uuid for one in known.rollout.vacancies.machines}
         self.gave_way_at += [self.storm.clock.now] * bool(what.waiting_target)
         if what.waiting_target or what.reason == NOT_NEEDED:
             self._check_minimum(node, worker)

@@ -164,7 +164,7 @@ def test_jobs_wait_half_a_minute_for_the_successor_of_a_leaving_worker(later, le
 def test_whether_a_host_can_run_its_version(fitness, has_failed, has_worked, runs):
     space = make_space()
     space["t"].local.fitness = fitness
-    space["t"].rollout.has_run = has_worked
+    space["t"].rollout.verdicts.has_run = has_worked
     if has_failed:
         end_machine(space["t"].local, 500)
     assert runs_version(space["t"], space.capacity) is runs
@@ -185,7 +185,7 @@ PASSED = {**SAME, "rollout": Rollout(has_run=True)}
 )
 def test_the_newest_version_has_run_if_a_worker_of_it_has_passed(other, factory, here, expected):
     space = make_space(other, **factory)
-    space["t"].rollout.has_run = here
+    space["t"].rollout.verdicts.has_run = here
     assert has_run(review(space)) is expected
 
 

@@ -4,9 +4,9 @@
 
 `demand` connects them to the scheduler, and `exits` judges workers that exit by themselves. `idle` counts the
 workers that could give way to other targets, `minimum` chooses those that never do, and `silent` gives up
-those of lost hosts. During a rollout,
-`own_rollout` and `at_start` have this host's part of the sums, `replacing` adds them up, and `vacating` finds
-room. Idle spare machines of other targets are replaced by the same plan.
+those of lost hosts. During a rollout, `own_rollout` has this host's part of the sums, `replacing` adds them
+up, and `vacating` finds room. `phase` and `trials` have the tables of states. Idle spare machines of other
+targets are replaced by the same plan.
 
 Their built-in options are in `config/long_running.py`, and their warnings in `view/long_running.py`.
 """

@@ -7,7 +7,7 @@ import msgspec
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.long_running.concerns import FAILURES_MIN, Look, fails_all_jobs, results_of
 from vacnet.agent.long_running.evidence import HostEvidence, SpaceEvidence
-from vacnet.agent.long_running.trials import Trial
+from vacnet.agent.long_running.trials import State, Trial
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.space_target import SpaceTarget
 from vacnet.gossip.evidence_rows import Concern
@@ -17,7 +17,7 @@ RETRIAL_SECONDS = 15.0
 
 
 class Judge(msgspec.Struct):
-    """`OwnRollout` says which machines are successors, and counts the verdicts."""
+    """`OwnRollout` says which machines are successors, and `Verdicts` counts how they do."""
 
     trials: dict[str, Trial] = msgspec.field(default_factory=dict)
     """Of the successors, by UUID."""
@@ -34,7 +34,7 @@ class Judge(msgspec.Struct):
             self.trials.setdefault(machine.uuid, Trial())
 
     def end_trials(self) -> None:
-        self.unjudged |= {uuid for uuid, one in self.trials.items() if not one.is_sound}
+        self.unjudged |= {uuid for uuid, one in self.trials.items() if one.state is not State.PASSED}
         self.trials = {}
 
     def drop(self, machine: OwnMachine) -> Trial | None:
@@ -45,7 +45,7 @@ class Judge(msgspec.Struct):
         """Let those that have passed count as old workers, and compare from now on."""
         self.evidence.begin_again()
         self.space_evidence = SpaceEvidence()
-        self.trials = {uuid: one for uuid, one in self.trials.items() if one.fault or not one.has_passed}
+        self.trials = {uuid: one for uuid, one in self.trials.items() if not one.counts_as_passed}
 
     def forget_old_workers(self) -> None:
         self.evidence = HostEvidence()
@@ -53,7 +53,7 @@ class Judge(msgspec.Struct):
 
     def is_suspected(self, machine: OwnMachine) -> bool:
         trial = self.trials.get(machine.uuid)
-        return trial is not None and bool(trial.suspicion)
+        return trial is not None and trial.is_suspected
 
     def fault_of(self, machine: OwnMachine) -> Concern:
         """Return why a successor that never passed has failed."""

@@ -36,7 +36,7 @@ class Replacing(msgspec.Struct):
         target = self.target
         own = self.target.rollout
         if target.demand.kind is DemandKind.UNANSWERED:  # workers most likely lack their broker too
-            own.forget_failures(since=target.space.status.answered_at)
+            own.verdicts.forget_failures(since=target.space.status.answered_at)
         look = own.judge.look(
             target.space, self.now, is_judging=own.is_judging, is_readable=target.watch.is_readable
         )
@@ -47,11 +47,11 @@ class Replacing(msgspec.Struct):
         before = target.space.replacement
         sums = others.plus([own.row(target.local, self.now)])
         target.space.replacement = sums
-        own.is_stopped = sums.is_stopped
+        own.verdicts.is_stopped = sums.is_stopped
         if sums.outdated_serving < before.outdated_serving:  # so no host goes out of its turn
-            own.waits_since = math.inf
+            own.vacancies.waits_since = math.inf
         if sums.at_start < before.at_start:
-            own.hurries_at = self.now + ROOM_SECONDS
+            own.vacancies.hurries_at = self.now + ROOM_SECONDS
         self._review_room(target.space.plan().vacate if sums.is_active else NOBODY)
         return sums != before
 
@@ -62,13 +62,12 @@ class Replacing(msgspec.Struct):
         is_full = allowed.slots > 0 and lacks_only_room(StartCheck(self.target, self.capacity, now))
         is_full = is_full and self.capacity.left_by_cap(self.target, now) >= 0  # leavers may exceed the cap
         first = next(self._groups(), []) if is_full else []
-        own.can_vacate = 0 < len(first) <= allowed.workers
-        own.waits_since = min(own.waits_since, now) if own.can_vacate else math.inf
-        if own.can_vacate:
-            times = own.census_due, own.hurries_at, own.waits_since + ROOM_SECONDS
+        can_vacate = 0 < len(first) <= allowed.workers
+        is_stalled = is_full and not can_vacate and not self._is_room_coming()
+        own.vacancies.follow_room(now, can_vacate=can_vacate, is_stalled=is_stalled)
+        if can_vacate:
+            times = own.census_due, own.vacancies.hurries_at, own.vacancies.waits_since + ROOM_SECONDS
             self.due = min([self.due, *(at for at in times if at > now)])
-        is_stalled = is_full and not own.can_vacate and not self._is_room_coming()
-        own.stalled_since = min(own.stalled_since, now) if is_stalled else math.inf
 
     def _is_room_coming(self) -> bool:
         space = self.target.space
@@ -98,9 +97,9 @@ class Replacing(msgspec.Struct):
         own = self.target.rollout
         allowed = plan.vacate
         others_give_way = target.status.processors_awaited or target.awaited.processors
-        has_waited = self.now >= own.waits_since + ROOM_SECONDS
-        is_sure = self.now >= max(own.census_due, own.hurries_at) and not plan.leave
-        if not (has_waited or (own.can_vacate and is_sure and not target.status.candidates)):
+        has_waited = self.now >= own.vacancies.waits_since + ROOM_SECONDS
+        is_sure = self.now >= max(own.census_due, own.vacancies.hurries_at) and not plan.leave
+        if not (has_waited or (own.vacancies.can_vacate and is_sure and not target.status.candidates)):
             return []
         if target.demand.for_minimum and others_give_way:
             return []

@@ -52,7 +52,7 @@ class _Room(msgspec.Struct):
 def groups_to_vacate(check: StartCheck, outdated: Sequence[OwnMachine]) -> Iterator[list[OwnMachine]]:
     """Yield, for one replacement after another, the machines that have to go for it."""
     target = check.target
-    leaving = [one for vacancy in target.rollout.vacancies for one in vacancy.machines if one.unfinished]
+    leaving = [one for one in target.rollout.vacancies.machines if one.unfinished]
     room = _Room(check, check.free, tickets.processors_left(target.space.status, ())).without(leaving)
     room = room.with_replacements(len(target.rollout.vacancies))
     left = list(outdated)

@@ -148,7 +148,7 @@ class Rollouts(msgspec.Struct):
     async def _explain(self, target: ScheduledTarget) -> _Stop:
         name = target.name
         revision = target.definition.revision
-        fault = target.rollout.fault
+        fault = target.rollout.verdicts.fault
         cause, machine = await (self._fault(fault) if fault else self._crash(target))
         remedy = (
             f"roll back with `vacnet config push --undo`, or try again with `vacnet target restart {name}`"
@@ -199,7 +199,7 @@ def new_rollouts(
 
 
 def _no_room(target: ScheduledTarget, now: float) -> Problem | None:
-    if not (target.rollout.lacks_room(now) and target.rollout.row(target.local, now).outdated):
+    if not (target.rollout.vacancies.is_stalled(now) and target.rollout.row(target.local, now).outdated):
         return None
     name = target.name
     text = (

@@ -5,6 +5,7 @@ import pytest
 from tests.unit.agent.room.full_host import NOW, Host, batch, workers
 from vacnet.agent.capacity import GaveWay
 from vacnet.agent.host_facts import HostFacts
+from vacnet.agent.long_running.phase import Phase, Progress
 from vacnet.agent.room.staying_back import stays_back
 from vacnet.decide.resources import Resource
 
@@ -67,7 +68,7 @@ def test_after_giving_way_twice_only_the_workers_that_were_left_at_last_are_repl
 
 def test_a_rollout_does_not_stay_back():
     host = after_giving_way()
-    host["video"].rollout.active_since = NOW
+    host["video"].rollout.progress = Progress(Phase.REPLACING, since=NOW)
     assert not video_stays_back(host)
 
 
