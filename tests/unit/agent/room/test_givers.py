@@ -543,3 +543,11 @@ def test_a_pilot_leaves_by_turns_only_for_counted_jobs(taker, leave):
 
 def test_a_worker_leaves_by_turns_for_pilots():
     assert asked(one_gpu(HOUR, taker=pilots("mail", gpus=1))) == ["train0"]
+
+
+def test_no_wait_is_explained_for_a_taker_that_has_room():
+    host = Host(2)
+    host.add(workers("video"), 1)
+    mail = host.add(workers("mail"))
+    host.givers("mail").set_times()
+    assert mail.starvation.explained_until == NOW
