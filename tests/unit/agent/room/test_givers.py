@@ -545,9 +545,9 @@ def test_a_worker_leaves_by_turns_for_pilots():
     assert asked(one_gpu(HOUR, taker=pilots("mail", gpus=1))) == ["train0"]
 
 
-def test_no_wait_is_explained_for_a_taker_that_has_room():
-    host = Host(2)
-    host.add(workers("video"), 1)
-    mail = host.add(workers("mail"))
+def test_a_taker_that_lacks_nothing_here_goes_by_the_turns_for_any_resource():
+    host = one_gpu(HOUR)
+    host.end("train0")
+    host.hear("train", machines_running=1, processors_running=1)
     host.givers("mail").set_times()
-    assert mail.starvation.explained_until == NOW
+    assert host["mail"].starvation.explained_until == NOW + 15 * MINUTE
