@@ -3,7 +3,7 @@
     with booted() as guest:
         assert guest.run("systemctl is-system-running").output == "running\\n"
 
-It is emulated, so it runs on any host, and each command takes some ten times as long as there.
+It uses KVM where that works. Elsewhere it is emulated, and each command takes some ten times as long.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 import base64
 import io
 import json
+import os
 import socket
 import subprocess
 import tarfile
@@ -21,6 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.guest.debian import cached_image
+from vacnet.drivers.host import inspect_kvm
 
 BOOT_SECONDS = 300.0
 """On a busy host; a quiet one takes a tenth."""
@@ -161,10 +163,22 @@ def booted(image: Path | None = None, memory_mib: int = MEMORY_MIB) -> Iterator[
             guest.cut_power()
 
 
+def accelerator(root: Path = Path("/")) -> tuple[str, ...]:
+    """Return QEMU's options for the processor of a guest on the host whose files are below `root`.
+
+    QEMU's own fallback is not enough: on some clouds /dev/kvm answers, but cannot run a guest.
+    """
+    if inspect_kvm(None, frozenset(), "", root).kvm_problem or not os.access(
+        root / "dev/kvm", os.R_OK | os.W_OK
+    ):
+        return ("-accel", "tcg,thread=multi")
+    return ("-accel", "kvm", "-cpu", "host")
+
+
 def _words(image: Path, disk: Path, console: Path, port: int, memory_mib: int) -> list[str]:
     """Return the command that boots a disk with an image's kernel."""
     return [
-        *("qemu-system-x86_64", "-accel", "tcg,thread=multi", "-smp", "2", "-m", str(memory_mib)),
+        *("qemu-system-x86_64", *accelerator(), "-smp", "2", "-m", str(memory_mib)),
         *("-display", "none", "-vga", "none", "-nodefaults", "-no-user-config"),
         *("-kernel", str(image / "kernel"), "-initrd", str(image / "initrd")),
         *("-append", "console=ttyS0 quiet panic=-1 systemd.getty_auto=0"),
