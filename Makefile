@@ -18,8 +18,10 @@ TESTBED ?= up 5
 # make test TESTS=tests/unit/gossip; make test-all SUBJECT="libvirt or cloud_init" (words in paths and names)
 TESTS ?= tests
 SUBJECT ?=
-# make test-all PART="testbed guests"; tests/parts.py lists the parts
+# make test-all PART="testbed guests"; tests/parts.py lists the parts, and which are "routine" or "heavy"
 PART ?=
+# make test-all SINCE=origin/main selects the tests of the files that differ from that commit
+SINCE ?=
 # make test-all RESUME=1 leaves out what passed when the same tests last ran
 RESUME ?=
 # Tests also wait, so two workers would leave two cores partly idle. Each worker takes seconds to start.
@@ -35,19 +37,21 @@ CONDA_PYTHON ?=
 BENCH ?=
 BASE ?=
 JSON ?=
-# make fuzz FUZZ="--inputs 10000000 --seconds 600 --seed 7"
+# make search FUZZ="--inputs 10000000 --seconds 600 --seed 7"
 FUZZ ?=
-# make fuzz STORMS="--seconds 3600"
+# make search STORMS="--seconds 3600"
 STORMS ?=
-# Properties that hypothesis tries longer with make fuzz: round trips, and that merging has no order.
+# Properties that hypothesis tries longer with make search: round trips, and that merging has no order.
 LAWS := tests/unit/gossip/test_replication.py tests/unit/gossip/test_rows.py tests/unit/gossip/test_codec.py
 STYLE_TESTS := tests/test_tidy.py tests/test_words.py tests/test_names.py
 PYTEST = $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup -k "$(SUBJECT)"
 COMPILE := $(PYTHON_BIN) -m pytest --collect-only --tier quick >/dev/null 2>&1
 WITH_ENGINES := $(PYTHON_BIN) -m tests.engines run --
+RUN_PARTS = $(WITH_ENGINES) $(PYTHON_BIN) -m tests.run_all $(addprefix --part=,$(PART)) --subject="$(SUBJECT)" \
+	--since="$(SINCE)" --workers=$(WORKERS) $(if $(filter-out 0 no,$(RESUME)),--resume) $(TESTS)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo testbed test test-medium test-all test-clock test-newcomer wording fuzz check docs bench deb rpm lock clean environment
+.PHONY: help demo testbed test test-medium test-all test-clock test-newcomer wording fuzz search check docs bench deb rpm lock clean environment
 
 help: ## list these targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -71,10 +75,9 @@ test-medium: ## longer tests and those with engines; ENGINES=install installs mi
 	@tools/bootstrap dev
 	@$(WITH_ENGINES) $(PYTEST) --tier medium --durations=10 $(TESTS)
 
-test-all: ## quick, medium and slow tests (hours); PART=NAME, TESTS=FOLDER or SUBJECT=WORD selects, RESUME=1 continues
+test-all: ## quick, medium and slow tests (hours); PART=routine, SINCE=COMMIT, TESTS=FOLDER or SUBJECT=WORD selects, RESUME=1 continues
 	@tools/bootstrap dev
-	@$(WITH_ENGINES) $(PYTHON_BIN) -m tests.run_all $(addprefix --part=,$(PART)) --subject="$(SUBJECT)" \
-		--workers=$(WORKERS) $(if $(filter-out 0 no,$(RESUME)),--resume) $(TESTS)
+	@$(RUN_PARTS)
 
 test-clock: ## the quick unit tests, run a year from now, in another time zone and language
 	@tools/bootstrap dev
@@ -88,7 +91,12 @@ wording: ## record what vacnet says in tests/wording/ again; read the difference
 	@tools/bootstrap dev
 	RECORD_WORDING=1 $(PYTHON_BIN) -m pytest -q -n 2 -m "not slow" $(TESTS)
 
-fuzz: ## ten minutes of storms, then 200,000 bad datagrams in each frame; STORMS="--seconds S", FUZZ="--inputs N --seed X"
+fuzz: ## further seeds, sizes and combinations (hours), selected and resumed as with test-all; if all run, also make search
+	@tools/bootstrap dev
+	@$(RUN_PARTS) --tier=fuzz
+	@$(if $(PART)$(SINCE)$(SUBJECT)$(filter-out tests,$(TESTS)),,$(MAKE) --no-print-directory search)
+
+search: ## new seeds: ten minutes of storms, then 200,000 bad datagrams in each frame; STORMS="--seconds S", FUZZ="--inputs N --seed X"
 	@tools/bootstrap dev
 	@$(PYTHON_BIN) -m tests.simulation.site_storms $(STORMS)
 	@$(PYTHON_BIN) -m coverage run --branch --data-file=.coverage.fuzz --include='vacnet/gossip/*' -m tests.fuzz --inputs 30000 --seed 1

@@ -25,9 +25,10 @@ from tests.loop import Loop
 from tests.parts import part_of
 from tests.tiers import COMMANDS, Tiers
 
-# How fast a loaded machine makes examples is no property of what is tested. `make fuzz` tries many more.
+# How fast a loaded machine makes examples is no property of what is tested. `make search` tries many more,
+# and only it draws new seeds.
 settings.register_profile(
-    "vacnet", max_examples=50, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    "vacnet", max_examples=50, derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("vacnet")
 
@@ -35,7 +36,9 @@ pytest.register_assert_rewrite("tests.wording")
 
 gc.set_threshold(20_000)  # with Python's 700, the search for garbage takes a twentieth of the time
 
-_TOGETHER = tuple(f"tests/integration/{name}/" for name in ("docker", "libvirt", "openstack", "testbed"))
+_TOGETHER = tuple(f"tests/integration/{name}/" for name in ("libvirt", "openstack", "testbed"))
+_FILE_BY_FILE = "tests/integration/docker/"
+"""The tests of one such file may use the same names on the shared engine."""
 
 
 def pytest_asyncio_loop_factories() -> dict[str, type[Loop]]:
@@ -70,6 +73,19 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     item.extra_keyword_matches.update(marker.args[0] for marker in item.iter_markers("engine"))
 
 
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Begin a part with the files that have the longest time limits, so that its workers end together.
+
+    A file's tests keep their order.
+    """
+    if config.getoption("--part"):
+        longest: Counter[Path] = Counter()
+        for item in items:
+            for marker in item.iter_markers("timeout"):
+                longest[item.path] = max(longest[item.path], marker.args[0])
+        items.sort(key=lambda item: -longest[item.path])
+
+
 def pytest_collection_finish(session: pytest.Session) -> None:
     gc.freeze()  # what was collected stays to the end, so no search for garbage needs to look at it
     if not session.config.option.collectonly:
@@ -100,7 +116,8 @@ class _Grouped(LoadGroupScheduling):  # type: ignore[misc] # xdist has no types
 
     def _split_scope(self, nodeid: str) -> str:
         file = nodeid.partition("::")[0]
-        scope = file if _shares_a_fixture(self.config.rootpath / file) else nodeid
+        is_whole = file.startswith(_FILE_BY_FILE) or _shares_a_fixture(self.config.rootpath / file)
+        scope = file if is_whole else nodeid
         return next((folder for folder in _TOGETHER if file.startswith(folder)), scope)
 
     def mark_test_complete(self, node: Any, item_index: int, duration: float = 0) -> None:

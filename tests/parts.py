@@ -12,26 +12,40 @@ class Part:
     workers: int
     """How many of its tests can run at once on two cores without missing their deadlines."""
     paths: tuple[str, ...]
+    is_heavy: bool = False
+    """It is run when its code changes and before a release, and not routinely."""
 
 
-def _integration(*names: str) -> tuple[str, ...]:
+def integration(*names: str) -> tuple[str, ...]:
     return tuple(f"tests/integration/{name}" for name in names)
 
 
 PARTS = (
     Part("unit", 3, (".",)),
     Part("simulation", 2, ("tests/simulation",)),
-    Part("factories", 4, ("tests/integration",)),
-    Part("workers", 4, _integration("as_is", "compose", "examples", "programs", "queues")),
-    Part("pilots", 8, _integration("pilots")),
-    Part("applications", 1, _integration("applications")),
-    Part("sites", 3, _integration("ci_runner", "demo", "deploy", "hosts", "pages", "storms")),
-    Part("containers", 2, _integration("apptainer", "docker", "faults", "private")),
-    Part("testbed", 1, _integration("testbed")),
-    Part("libvirt", 1, _integration("libvirt")),
-    Part("guests", 1, _integration("guest", "libvirt/test_vm_ci_runner.py", "libvirt/test_vm_cloud_init.py")),
-    Part("openstack", 1, _integration("openstack")),
+    Part("factories", 5, ("tests/integration",)),
+    Part("workers", 6, integration("as_is", "compose", "examples", "programs", "queues")),
+    Part("pilots", 8, integration("pilots")),
+    Part("applications", 1, integration("applications")),
+    Part("sites", 5, integration("ci_runner", "demo", "deploy", "hosts", "pages", "storms")),
+    Part("containers", 3, integration("apptainer", "docker", "faults", "private")),
+    Part("testbed", 1, integration("testbed"), is_heavy=True),
+    Part("libvirt", 1, integration("libvirt"), is_heavy=True),
+    Part(
+        "guests",
+        1,
+        integration("guest", "libvirt/test_vm_ci_runner.py", "libvirt/test_vm_cloud_init.py"),
+        is_heavy=True,
+    ),
+    Part("openstack", 1, integration("openstack"), is_heavy=True),
 )
+
+NAMES = {
+    **{part.name: [part] for part in PARTS},
+    "routine": [part for part in PARTS if not part.is_heavy],
+    "heavy": [part for part in PARTS if part.is_heavy],
+}
+"""What `PART=NAME` selects."""
 
 
 def part_of(path: Path) -> Part:

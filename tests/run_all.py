@@ -1,4 +1,4 @@
-"""What `make test-all` runs: pytest for each part in turn, and then a table of their results and times."""
+"""What `make test-all` and `make fuzz` run: pytest for each part, and a table of their results and times."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from pathlib import Path
 
 from pytest import ExitCode  # noqa: PT013 (this is no test)
 
+from tests import changes
 from tests.child import run_to_end
 from tests.journal import count_skipped, passed_in
-from tests.parts import PARTS, Part, part_of
+from tests.parts import NAMES, PARTS, Part, part_of
 
 JOURNALS = Path(".pytest_cache/journals")
 
@@ -36,6 +37,11 @@ class Result:
 def main(arguments: Sequence[str]) -> int:
     options = _parse(arguments)
     journal = _journal(options)
+    if options.since:
+        options.tests = changes.select(options.since)
+        if not options.tests:
+            print(f"No change since {options.since} concerns a test.")
+            return ExitCode.OK
     passed_earlier = passed_in(journal)
     results = list(_run_parts(options, journal))
     print()
@@ -56,26 +62,29 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
-    names = [part.name for part in PARTS]
     parser = argparse.ArgumentParser(prog="make test-all", description=__doc__)
     parser.add_argument("tests", nargs="+", help="folders, files or single tests")
-    parser.add_argument("--part", action="append", choices=names, dest="parts")
+    parser.add_argument("--part", action="append", choices=NAMES, dest="parts")
     parser.add_argument("--subject", default="")
+    parser.add_argument("--since", default="", help="select by the files that changed since this commit")
+    parser.add_argument("--tier", help="instead of the quick, medium and slow tests")
     parser.add_argument("--workers", help="instead of each part's own number")
     parser.add_argument("--resume", action="store_true")
     options, options_of_pytest = parser.parse_known_args(arguments)
     for test in options.tests:
         if not _path_of(test).exists():  # with workers, pytest would only say that it has found no tests
             parser.error(f"there is no {_path_of(test)}")
-    options.for_pytest = options_of_pytest
+    options.for_pytest = options_of_pytest + ([f"--tier={options.tier}"] if options.tier else [])
     options.tests = [test.rstrip("/") for test in options.tests]
-    options.parts = options.parts or names
+    if options.since and options.tests != ["tests"]:
+        parser.error("SINCE selects the tests; narrow them with PART or SUBJECT instead of TESTS")
+    options.parts = sorted({part.name for name in options.parts or NAMES for part in NAMES[name]})
     return options
 
 
 def _journal(options: argparse.Namespace) -> Path:
     """Return the journal of this selection, so that a short run does not erase that of a long one."""
-    selection = repr([options.tests, options.parts, options.subject])
+    selection = repr([options.tests, options.parts, options.subject, options.since, options.tier])
     journal = JOURNALS / f"{hashlib.sha256(selection.encode()).hexdigest()[:8]}.tsv"
     JOURNALS.mkdir(parents=True, exist_ok=True)
     journal.open("ab" if options.resume else "wb").close()

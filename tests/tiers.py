@@ -1,6 +1,6 @@
-"""Each test is quick, medium or slow. `--tier` selects one tier, and the summary counts the others.
+"""Each test has a tier. `--tier` selects one, and the summary counts the others.
 
-The simulations of the largest sites are a benchmark, and run only if their tier is selected.
+The tiers `fuzz` and `largest` take hours, and run only if they are selected.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ COMMANDS = {
     "quick": "make test",
     "medium": "make test-medium",
     "slow": "make test-all",
+    "fuzz": "make fuzz",
     "largest": "make bench",
 }
+USUAL = {"quick", "medium", "slow"}
 
 
 def tier_of(item: pytest.Item) -> str:
@@ -23,20 +25,37 @@ def tier_of(item: pytest.Item) -> str:
     markers = {marker.name for marker in item.iter_markers()}
     if "largest" in markers:
         return "largest"
+    if any(_case_of(item) not in marker.kwargs.get("but", ()) for marker in item.iter_markers("fuzz")):
+        return "fuzz"
     if "slow" in markers:
         return "slow"
     return "medium" if markers & {"medium", "engine"} or is_hypothesis_test(item.obj) else "quick"
 
 
-def _mark_further_seeds(items: list[pytest.Item]) -> None:
-    """Mark as slow the cases that only repeat an earlier one with another seed."""
+def _case_of(item: pytest.Item) -> str:
+    """Return what stands in brackets after the test's name."""
+    return item.callspec.id if hasattr(item, "callspec") else ""
+
+
+def _mark_further_seeds(cases: list[pytest.Item]) -> None:
+    """Leave to `make fuzz` the cases that only repeat an earlier one with another seed."""
     first: dict[str, object] = {}
-    for item in items:
+    for item in cases:
         arguments = dict(item.callspec.params) if hasattr(item, "callspec") else {}
         if (seed := arguments.pop("seed", None)) is None:
             continue
-        if first.setdefault(f"{item.nodeid.partition('[')[0]} {arguments}", seed) != seed:
-            item.add_marker(pytest.mark.slow)
+        if first.setdefault(str(arguments), seed) != seed:
+            item.add_marker(pytest.mark.fuzz)
+
+
+def _check_kept_cases(cases: list[pytest.Item]) -> None:
+    """Fail if a case in `fuzz(but=...)` does not stay, or a renamed case would take its test along."""
+    named = {
+        case for item in cases for mark in item.iter_markers("fuzz") for case in mark.kwargs.get("but", ())
+    }
+    if missing := named - {_case_of(item) for item in cases if tier_of(item) in USUAL}:
+        problem = f"fuzz(but=...) names {sorted(missing)}, but there is no such case with the first seed"
+        raise pytest.Collector.CollectError(f"{cases[0].originalname}: {problem}")
 
 
 class Tiers:
@@ -45,13 +64,25 @@ class Tiers:
     def __init__(self) -> None:
         self.left_out: dict[str, int] = {}
 
+    @pytest.hookimpl(wrapper=True)
+    def pytest_pycollect_makeitem(self):
+        """Only here are all cases of a test together, however few of them the command line names."""
+        cases = yield
+        if isinstance(cases, list):
+            _mark_further_seeds(cases)
+            _check_kept_cases(cases)
+        return cases
+
     @pytest.hookimpl(tryfirst=True)  # before Hypothesis, which parses all the source if it finds a test
     def pytest_collection_modifyitems(self, config, items):
-        _mark_further_seeds(items)
         tier = config.getoption("--tier")
-        selected = {tier} if tier else COMMANDS.keys() - {"largest"}
-        others = [item for item in items if tier_of(item) not in selected]
-        items[:] = [item for item in items if tier_of(item) in selected]
+        named = set(config.args)
+
+        def is_selected(item):
+            return tier_of(item) == tier if tier else tier_of(item) in USUAL or item.nodeid in named
+
+        others = [item for item in items if not is_selected(item)]
+        items[:] = filter(is_selected, items)
         config.hook.pytest_deselected(items=others)
         self.left_out = dict(Counter(map(tier_of, others)))
         if hasattr(config, "workeroutput"):  # only workers collect, and only their controller prints

@@ -1,7 +1,7 @@
 """`python -m tests.fuzz --inputs N --seconds S --seed X [--encrypt]`: feed a factory, tell what came of it.
 
 Ends with 1 when an exception left the engine (the datagram is printed, and the seed repeats it) or when
-memory grew. `make fuzz` also measures which branches of `vacnet/gossip` the first inputs reach.
+memory grew. `make search` also measures which branches of `vacnet/gossip` the first inputs reach.
 """
 
 import argparse
@@ -21,7 +21,7 @@ PAGE = os.sysconf("SC_PAGE_SIZE")
 
 def main():
     """Carry out one run."""
-    parser = argparse.ArgumentParser(prog="make fuzz", description=__doc__)
+    parser = argparse.ArgumentParser(prog="make search", description=__doc__)
     parser.add_argument("--inputs", type=int, default=200_000)
     parser.add_argument("--seconds", type=float, default=float("inf"))
     parser.add_argument("--seed", type=int, default=int(time.time()))

@@ -1,7 +1,11 @@
-"""The profile of `make fuzz`: as all tests, with more examples."""
+"""The profile of `make search`: as all tests, with more examples, and new ones in each run."""
 
 from hypothesis import HealthCheck, settings
 
 settings.register_profile(
-    "fuzz", max_examples=2_000, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    "fuzz",
+    settings.get_profile("default"),
+    max_examples=2_000,
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
 )

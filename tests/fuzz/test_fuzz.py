@@ -1,6 +1,6 @@
 """A short run of the fuzzer, and laws that hold for every message and every history of rows.
 
-`make fuzz` is the long one.
+`make search` is the long one.
 """
 
 import msgpack
