@@ -1,5 +1,6 @@
 """Unchanged workers on three real factories: each job ends exactly once, and no machine is left."""
 
+import re
 import time
 
 import pytest
@@ -17,6 +18,8 @@ PROCESSORS = 2
 PLACES = FACTORIES * PROCESSORS
 IDLE_SECONDS = 8
 HOUR = 3600
+PREFETCH = 4
+"""The tasks that a worker of Celery fetches ahead by default."""
 WORKERS, RABBITMQ, DOCKER = map(pytest.mark.engine, ("workers", "rabbitmq", "docker"))
 AS_COMMANDS = [
     *(pytest.param((*kind.values, Redis, False), id=kind.values[0], marks=kind.marks) for kind in KINDS),
@@ -132,6 +135,7 @@ def assert_that_nothing_is_left(shop):
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("shop", AS_COMMANDS + AS_IMAGES, indirect=True)
+@pytest.mark.fuzz(but=["rq", "celery-rabbitmq-image"])
 def test_each_job_ends_exactly_once_and_no_machine_is_left(shop, record_property):
     assert shop.machines() == []
     parts = (burst, trickle, delayed_job, long_job, drain, rival_target, killed_factory)
@@ -168,17 +172,32 @@ class AlwaysOn:
         self._workers = living + [self.app.start_worker() for _ in range(PLACES - len(living))]
 
 
+def fetched_ahead(site, redis):
+    """Wait until Celery's workers hold all the tasks that they can, and return these."""
+    site.wait(
+        lambda: int(redis.run("hlen", "unacked")) == PREFETCH * PLACES, "the workers have fetched ahead"
+    )
+    return set(re.findall(r"'(job\d+)'", redis.run("hvals", "unacked")))
+
+
 @pytest.mark.parametrize("shop", AS_COMMANDS, indirect=True)
+@pytest.mark.fuzz(but=["celery", "rq"])
 def test_an_outage_of_the_broker_harms_no_more_jobs_than_with_workers_that_are_always_on(
     shop, record_property
 ):
-    """By default, Celery strands the tasks that it has fetched ahead, and RQ's workers exit."""
+    """By default, Celery on Redis strands the tasks that it has fetched ahead, and RQ's workers exit.
+
+    Now and then a worker of Celery handles the lost connection only when Redis is back, and so can return its
+    tasks. That is chance on both sides. So both must hold equally many, and all other tasks must end.
+    """
     site, brokers = shop.site, (shop.broker, type(shop.broker)(shop.site))
     always_on = AlwaysOn(site, shop.app.kind, brokers[1])
     apps = ours, plain = shop.app, always_on.app
     jobs = [ours.submit(HOUR, name=plain.submit(HOUR)) for _ in range(10 * PLACES)]
     always_on.replace_workers()
     site.wait(lambda: all(len(app.started()) == PLACES for app in apps), "all places are busy")
+    strands = ours.kind == "celery" and isinstance(shop.broker, Redis)
+    held = [fetched_ahead(site, broker) if strands else set() for broker in brokers]
     for broker in brokers:
         broker.stop()
     time.sleep(4 * IDLE_SECONDS)  # the length of the outage
@@ -190,9 +209,10 @@ def test_an_outage_of_the_broker_harms_no_more_jobs_than_with_workers_that_are_a
 
     def have_caught_up():
         always_on.replace_workers()
-        return all(jobs[-1] in app.ended() for app in apps) and len(set(ours.ended())) >= len(
-            set(plain.ended())
-        )
+        ended = [set(app.ended()) for app in apps]
+        if strands:
+            return all(done | fetched == set(jobs) for done, fetched in zip(ended, held, strict=True))
+        return all(jobs[-1] in done for done in ended) and len(ended[0]) >= len(ended[1])
 
     site.wait(have_caught_up, "as many jobs have ended")
     done = [len(set(app.ended())) for app in apps]
