@@ -221,7 +221,7 @@ QUICK = {name: one for name, one in drawn(1).items() if counted_targets(one.site
     [
         *(pytest.param(one, id=name) for name, one in list(QUICK.items())[:3]),
         *(
-            pytest.param(one, id=f"all-{name}", marks=pytest.mark.slow)
+            pytest.param(one, id=f"all-{name}", marks=pytest.mark.fuzz)
             for name, one in (SITES | drawn(2)).items()
         ),
     ],

@@ -49,6 +49,7 @@ def test_pilots_that_drain_at_one_300_every_29_seconds_hold_no_window_open(facto
 
 @pytest.mark.slow
 @pytest.mark.parametrize("machines", [40, pytest.param(1000, marks=slow)])
+@pytest.mark.fuzz(but=["40"])
 def test_machines_from_before_the_window_that_end_200_let_out_no_tickets(machines):
     empty = target("empty", backoff=60)
 
@@ -94,6 +95,7 @@ def test_payloads_that_beat_for_half_an_hour_and_then_say_300_are_learned_from()
 
 @pytest.mark.slow
 @pytest.mark.parametrize("hours", [2.0, pytest.param(8.0, marks=slow)])
+@pytest.mark.fuzz(but=["2.0"])
 def test_payloads_that_say_300_after_half_an_hour_waste_few_under_the_default_proof(hours):
     waiting = target("waiting", backoff=600, fizzle_seconds=600, proof=Proof.FIZZLE)
     counts, _ = play(
@@ -149,6 +151,7 @@ DRY = [(120, 60, 10), (600, 60, 25), (600, 120, 100), (60, 1800, 250)]
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize(("proof", "empty", "most"), DRY)
+@pytest.mark.fuzz(but=["600-120-100"])
 def test_an_open_target_whose_queue_empties_wastes_few_and_is_full_again_within_two_windows(
     proof, empty, most
 ):
@@ -175,6 +178,7 @@ def test_machines_that_all_end_100_after_ten_seconds_are_not_restarted_without_e
 
 @pytest.mark.slow
 @pytest.mark.parametrize("machines", [100, pytest.param(1000, marks=slow)])
+@pytest.mark.fuzz(but=["100"])
 def test_one_odd_300_among_many_at_work_opens_no_window(machines):
     odd = {"left": 1}
 

@@ -22,6 +22,7 @@ slow = (pytest.mark.slow, pytest.mark.timeout(3600))
 @pytest.mark.parametrize(
     ("factories", "processors", "hours"), [(2, 50, 2), pytest.param(4, 100, 12, marks=pytest.mark.largest)]
 )
+@pytest.mark.fuzz(but=["2-50-2-0.002-0.98"])
 def test_odd_300s_among_endless_work_leave_the_places_busy(part, least, factories, processors, hours):
     def course(_factory, _now, rng):
         return says(300) if rng.random() < part else works(HOUR * rng.uniform(0.1, 0.5))
@@ -130,6 +131,7 @@ def test_a_large_share_in_back_off_leaves_no_processor_idle_beside_small_ones_wi
 
 @pytest.mark.slow
 @pytest.mark.parametrize("places", [200, pytest.param(1000, marks=slow)])
+@pytest.mark.fuzz(but=["200"])
 def test_a_thousand_places_are_full_within_a_quarter_of_an_hour(places):
     counts, world = play(
         lambda: {"work": Scripted(lambda *_: works(24 * HOUR), trial_seconds=120)},

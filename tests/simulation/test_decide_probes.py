@@ -13,7 +13,7 @@ from tests.simulation.payloads import Queue, Scripted, says
 from tests.simulation.probing import CYCLE_SECONDS, probed
 from vacnet.outcomes import Kind
 
-slow = (pytest.mark.slow, pytest.mark.timeout(3600))
+fuzz = (pytest.mark.fuzz, pytest.mark.timeout(3600))
 PARTS, WINDOWS = 4, 500
 """The windows are counted in parts, each of another seed, so that they run side by side."""
 
@@ -30,7 +30,7 @@ def test_a_window_costs_one_probe(seed):
     _cost_one_probe(probed(10, WINDOWS // PARTS, LOSSY, seed), WINDOWS // PARTS)
 
 
-@pytest.mark.slow
+@pytest.mark.fuzz
 @pytest.mark.parametrize("seed", range(PARTS))
 def test_a_window_costs_a_hundred_boards_one_probe(seed):
     _cost_one_probe(probed_by_boards(100, WINDOWS // PARTS, LOSSY, seed), WINDOWS // PARTS)
@@ -44,7 +44,7 @@ def test_a_window_costs_a_hundred_agents_one_probe():
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("factories", "windows"),
-    [(10, 60), pytest.param(10, 500, marks=slow), pytest.param(100, 200, marks=pytest.mark.largest)],
+    [(10, 60), pytest.param(10, 500, marks=fuzz), pytest.param(100, 200, marks=pytest.mark.largest)],
 )
 def test_a_window_costs_one_probe_where_a_tenth_is_lost(factories, windows):
     found = probed(factories, windows, WAN)
@@ -70,7 +70,7 @@ def test_useless_machines_of_a_window_are_bounded_by_its_proofs(jobs, gain, seed
     assert {key: count for key, count in useless.items() if count > 1 + gain * proofs[key]} == {}
 
 
-@pytest.mark.parametrize("seeds", [pytest.param(100, marks=slow)])
+@pytest.mark.parametrize("seeds", [pytest.param(100, marks=fuzz)])
 def test_useless_machines_are_bounded_in_every_seed_without_loss(seeds):
     over = []
     for seed in range(seeds):

@@ -35,6 +35,9 @@ def taken(run):
 @pytest.mark.parametrize(
     "arrivals", ["jobs_per_hour = 60", "jobs_per_hour = 720", "jobs = [[0.01, 60], [0.2, 60]]"]
 )
+@pytest.mark.fuzz(
+    but=["jobs_per_hour = 60-120", "jobs_per_hour = 720-20", "jobs = [[0.01, 60], [0.2, 60]]-1"]
+)
 def test_the_command_alone_serves_jobs_as_soon_as_a_central_scheduler(arrivals, boot):
     payload = f"{arrivals}\nwork_seconds = 300\nboot_seconds = [{boot}, {1.5 * boot}]"
     run = Run(2, 64, {"t": (ONLY_THE_COMMAND, payload)}, writes_job_started=False).until(1800)
@@ -241,6 +244,7 @@ def test_the_queue_of_a_held_target_is_not_asked_until_it_is_released():
 
 
 @pytest.mark.parametrize("hosts", [1, 3, pytest.param(20, marks=pytest.mark.slow)])
+@pytest.mark.fuzz(but=["1", "3"])
 def test_a_command_that_fails_everywhere_is_run_less_often_than_one_that_works(monkeypatch, hosts):
     run = Run(hosts, 4, EMPTY).until(60)
     break_command(monkeypatch, lambda _node: True)

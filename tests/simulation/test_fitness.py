@@ -85,6 +85,7 @@ def test_a_black_hole_suspects_itself_also_after_a_restart_and_is_back_soon_afte
     [lambda job: job < 100, lambda job: 40 <= job < 140, lambda job: Random(job).random() < 0.3],
     ids=["at first", "in the middle", "here and there"],
 )
+@pytest.mark.fuzz(but=["at first-1", "in the middle-2", "here and there-5"])
 def test_bad_jobs_take_hardly_longer_than_short_good_ones(hosts, is_bad):
     def seconds(code):
         run = Run(hosts, 8, {"t": (COUNTED, jobs((0, 300), seconds=30) + BOOT)})

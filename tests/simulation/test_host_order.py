@@ -31,6 +31,7 @@ def test_counted_jobs_fill_one_host_after_the_other(batches, seed):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("cap", [12, 100])
+@pytest.mark.fuzz(but=["12-0"])
 def test_machines_without_a_count_leave_whole_hosts_free(cap, seed):
     options = f"{SHARE}{QUICK}max_machines_running = {cap}"
     run = Run(12, 16, {"t": (options, "work_seconds = 3000"), "whole": WHOLE}, seed).until(200)
@@ -67,6 +68,7 @@ FAULTS = {
 @pytest.mark.slow
 @pytest.mark.parametrize("proof", [QUICK, ""], ids=["job_started", "built-in"])
 @pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.fuzz(but=["finds nothing-job_started", "fails-built-in", "hangs-job_started"])
 def test_a_bad_host_at_the_front_does_not_get_every_job(monkeypatch, fault, proof):
     options = f'{SHARE}{proof}work_command = "/bin/count"'
     batches = [(30 + 30 * number, 1) for number in range(20)]

@@ -37,6 +37,7 @@ def message(site):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("hosts", "processors"), [(3, 4), (10, 4)])
+@pytest.mark.fuzz(but=["3-4"])
 def test_workers_whose_jobs_succeed_are_replaced_quickly_down_to_the_floor(monkeypatch, hosts, processors):
     site = JudgedSite(monkeypatch, hosts, processors)
     assert site.roll_out(NEW) < 90
@@ -85,6 +86,7 @@ def test_a_worker_whose_flags_explain_its_silence_passes(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("begins", range(0, 40, 8))
+@pytest.mark.fuzz(but=["16"])
 def test_an_outage_that_fails_the_jobs_and_checks_of_all_workers_stops_nothing(monkeypatch, begins):
     site = JudgedSite(monkeypatch, failure_seconds=0.5, check="image")
     site.outage = site.clock.now + begins, site.clock.now + 300
@@ -273,7 +275,8 @@ def test_one_crash_soon_after_a_quick_rollout_is_no_failed_rollout(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(0, 500, 50))
+@pytest.mark.fuzz(but=["0"])
+@pytest.mark.parametrize("first", range(0, 500, 10))
 def test_no_good_version_is_stopped_on_unkind_sites(first):
-    ends = {seed: good_rollouts.roll_out(seed)[1] for seed in range(first, first + 50)}
+    ends = {seed: good_rollouts.roll_out(seed)[1] for seed in range(first, first + 10)}
     assert {seed: end for seed, end in ends.items() if end != "done"} == {}

@@ -25,6 +25,7 @@ def _failing(hosts, course, seconds=HOUR / 2):
 @pytest.mark.slow
 @pytest.mark.parametrize("code", [600, 500, 700])
 @pytest.mark.parametrize("hosts", [1, HOSTS])
+@pytest.mark.fuzz(but=["1-600", "6-500", "6-700"])
 def test_every_host_sees_that_machines_fail_wherever_they_are_tried(hosts, code):
     def course(_host, now, _rng):
         return works(120.0) if now < BROKEN_SECONDS else says(code)

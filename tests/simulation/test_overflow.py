@@ -60,6 +60,7 @@ def test_jobs_that_fit_at_home_stay_there(options, hosts, size, jobs):
 @pytest.mark.slow
 @every_worker
 @pytest.mark.parametrize("more", ["", "count = 3", "extra_boot_seconds = 300"])
+@pytest.mark.fuzz(but=["-stays", "count = 3-says nothing", "extra_boot_seconds = 300-says when it has a job"])
 def test_of_forty_jobs_on_thirty_two_processors_eight_go_after_the_delay(options, more):
     run = site(options, burst(40, seconds=1400), cloud(more=more), hosts=1, processors=32).until(
         60 + DELAY - 1

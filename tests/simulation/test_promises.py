@@ -39,6 +39,7 @@ def idle():
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("factories", [1, 3, 10])
+@pytest.mark.fuzz(but=["3-0"])
 def test_a_target_without_work_is_probed_once_a_window(factories, seed):
     tickets, ends = OneMachineATicket(), Counts()
     scenario = Scenario(

@@ -57,6 +57,7 @@ def test_as_many_machines_start_as_jobs_wait_and_soon(hosts, processors, count, 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("hosts", "processors", "count"), [(3, 4, 100), (2, 64, 1000)])
+@pytest.mark.fuzz(but=["3-4-100"])
 def test_a_long_queue_keeps_all_processors_busy_and_few_machines_find_it_dry(hosts, processors, count):
     run = Run(hosts, processors, {"t": (SHARE + ASKS, jobs((0, count), seconds=60))}).until(200)
     assert run.processors()["t"] >= 0.9 * hosts * processors
@@ -265,6 +266,7 @@ def test_an_edit_of_the_target_ends_its_back_off_on_the_first_and_the_last_host(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("hosts", "processors", "count"), [(3, 4, 100), (2, 64, 1000)])
+@pytest.mark.fuzz(but=["3-4-100"])
 def test_workers_that_say_290_are_followed_by_probes_alone(hosts, processors, count):
     def useless(code):
         payload = jobs((0, count), seconds=20) + f"\nstays = true\ndrained_code = {code}"

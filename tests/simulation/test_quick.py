@@ -68,6 +68,7 @@ def test_after_a_power_cut_parts_are_alike_on_average():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["five-shares", "large-machines-beside-small-ones", "a-cap-on-machines"])
+@pytest.mark.fuzz(but=["large-machines-beside-small-ones"])
 def test_sites_of_the_table_come_out_alike(name):
     assert_alike(table()[name].scenario)
 

@@ -38,6 +38,15 @@ def test_a_new_version_replaces_all_machines_a_few_at_a_time(monkeypatch, name):
 @pytest.mark.slow
 @pytest.mark.parametrize("revision", [BROKEN, MISSING])
 @pytest.mark.parametrize("name", SITES)
+@pytest.mark.fuzz(
+    but=[
+        "full-hosts-broken",
+        "at-its-cap-missing",
+        "spare-workers-broken",
+        "spare-machines-missing",
+        "spare-machines-on-full-hosts-broken",
+    ]
+)
 def test_a_broken_version_costs_at_most_one_machine_and_its_undo_keeps_the_others(
     monkeypatch, name, revision
 ):

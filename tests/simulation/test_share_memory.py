@@ -149,6 +149,7 @@ def test_a_target_that_is_due_half_a_machine_has_one_about_half_the_time(rule):
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", [name for name, site in table().items() if site.has_memory])
+@pytest.mark.fuzz(but=["short-pilots-with-a-daily-gap"])
 def test_parts_of_two_weeks_are_those_of_a_central_scheduler(name, record_property):
     # That site's idle part is about one standard deviation below the goal, so its mean needs more seeds.
     seeds = 12 if name == "four-days-without-work" else 3

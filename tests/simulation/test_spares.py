@@ -31,6 +31,7 @@ def now_running(run, target="ci"):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("hosts", "processors"), [(1, 4), (3, 8), (12, 2), (2, 512)])
+@pytest.mark.fuzz(but=["3-8"])
 def test_exactly_the_spare_machines_wait_and_are_neither_jobs_nor_useless(hosts, processors):
     run = Run(hosts, processors, {"ci": (spare(3), SLOW_BOOT + NO_JOBS)}).until(HOUR / 2)
     status = run.status("ci")

@@ -1,16 +1,14 @@
-"""Storms of seeds that nobody has run before; the summary of the tests tells what they were.
+"""Storms over gossip: some with fixed seeds, and for `make fuzz` many with new ones.
 
-The first seed comes from the commit that is checked out, so that every commit has seeds of its own and can be
-run again. How many run is counted in datagrams, so that a slow machine runs the same as a fast one. Each
-broken promise comes with the command that replays it.
+How many run is counted in datagrams, so that a slow machine runs the same as a fast one. Each broken promise
+comes with the command that replays it.
 """
 
 from __future__ import annotations
 
-import subprocess
 from collections import Counter
 from dataclasses import replace
-from pathlib import Path
+from random import SystemRandom
 
 import pytest
 
@@ -19,21 +17,26 @@ from tests.simulation.swarm import Tally, attempt, narrowed
 
 pytestmark = pytest.mark.medium
 
-DATAGRAMS = (75_000, pytest.param(1_500_000, marks=pytest.mark.slow))
-"""A core takes 80 us for each."""
 LEFT_OVER = 21_000
 """Only a tenth of all storms need less."""
-SEEDS_EACH = 1000
-"""Of a commit: no two have one in common, but by a rare chance."""
-COMMIT_DIGITS = 9
 
 
 @pytest.mark.slow
+def test_the_first_seeds_break_no_promise(record_property):
+    assert _failures_from(0, 75_000, record_property) == []
+
+
+@pytest.mark.fuzz
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("datagrams", DATAGRAMS)
-def test_new_seeds_break_no_promise(datagrams, record_property):
-    first = _first_seed()
-    tally, left, seed = Tally(), float(datagrams), first
+def test_new_seeds_break_no_promise(record_property):
+    assert _failures_from(SystemRandom().randrange(10**12), 1_500_000, record_property) == []
+
+
+def _failures_from(first, datagrams, record_property):
+    """Run the storms from a seed on until they have used the datagrams, which take a core 80 us each."""
+    tally = Tally()
+    left = float(datagrams)
+    seed = first
     while left > LEFT_OVER:
         plan = draw(seed)
         if plan.cost() <= left:  # a space that needs more than are left is left out
@@ -44,13 +47,7 @@ def test_new_seeds_break_no_promise(datagrams, record_property):
     record_property("told", f"storms of seeds {first}-{seed - 1}: {counted}")
     for line in tally.lines():
         record_property("told", f"storms: {line}")
-    assert tally.failures == []
-
-
-def _first_seed():
-    words = ["git", "-C", Path(__file__).parent, "rev-parse", "HEAD"]
-    commit = subprocess.run(words, capture_output=True, text=True, check=False).stdout or "0"  # no checkout
-    return int(commit[:COMMIT_DIGITS], 16) * SEEDS_EACH
+    return tally.failures
 
 
 def test_a_seed_is_the_same_run_every_time():

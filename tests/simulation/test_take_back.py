@@ -40,6 +40,7 @@ def three(hosts, processors, seed=0, yields=YIELD_SECONDS):
     ("hosts", "processors"),
     [(1, 4), (3, 4), (3, 64), (30, 2), (1, 512), pytest.param(20, 32, marks=pytest.mark.largest)],
 )
+@pytest.mark.fuzz(but=["3-4-0"])
 def test_shares_are_reached_in_the_promised_time_and_then_nobody_is_asked(hosts, processors, seed):
     run = three(hosts, processors, seed).until(300 + PROMISED_SECONDS + 20)
     quarter = hosts * processors // 4

@@ -15,7 +15,7 @@ from vacnet.config.model import Target
 from vacnet.simulate.site import Hosts, Payload, Periods, Site
 from vacnet.simulate.vac3 import Placed, Polled, Vac3Space, is_eligible, order, place
 
-slow = (pytest.mark.slow, pytest.mark.timeout(3600))
+fuzz = (pytest.mark.fuzz, pytest.mark.timeout(3600))
 DAY = 86400
 
 
@@ -59,10 +59,10 @@ def target(name, share=1.0, **options):
         (500, False, 17.0, 12),
         (500, True, 84.0, 6),
         # each race of 500 takes a second; over so many the figure no longer hangs on the seed
-        pytest.param(100, False, 4.3, 1500, marks=slow),
-        pytest.param(100, True, 17.6, 500, marks=slow),
-        pytest.param(500, False, 17.0, 200, marks=slow),
-        pytest.param(500, True, 84.0, 100, marks=slow),
+        pytest.param(100, False, 4.3, 1500, marks=fuzz),
+        pytest.param(100, True, 17.6, 500, marks=fuzz),
+        pytest.param(500, False, 17.0, 200, marks=fuzz),
+        pytest.param(500, True, 84.0, 100, marks=fuzz),
     ],
 )
 def test_so_many_factories_make_the_one_probe(factories, *, one_is_silent, expected, races):

@@ -25,7 +25,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.engine("gitea"), pytest.mark.engine(
 
 IMPATIENT = {'patience = "30"': 'patience = "3"'}
 NO_COUNT = {"work_command =": "# work_command ="}
-JOBS, KILLS = 200, 20
+JOBS_PER_KILL = 10
+JOBS_MAX = 400
 
 
 def _has_epilogs(site: Site) -> bool:
@@ -235,16 +236,21 @@ def test_the_job_that_looks_around_would_find_a_token(site, gitea):
 
 
 @pytest.mark.timeout(1800)
-def test_200_jobs_and_20_kills_share_no_credential_and_leave_no_registration(site, gitea, record_property):
+@pytest.mark.parametrize(
+    "kills", [pytest.param(3, id="30_jobs"), pytest.param(20, id="200_jobs", marks=pytest.mark.fuzz)]
+)
+def test_jobs_between_kills_share_no_credential_and_leave_no_registration(
+    site, gitea, kills, record_property
+):
     example = Example(site, gitea)
     site.start(example.settings, factories=3, processors=3)
-    moments = [("register", "remove", "")[number % 3] for number in range(KILLS)]
+    moments = [("register", "remove", "")[number % 3] for number in range(kills)]
     jobs = 0
     while moments:
-        site.wait(lambda: gitea.count("queued") < JOBS // KILLS, "jobs are taken")
-        gitea.submit(_look_around(site, example), JOBS // KILLS)
-        jobs += JOBS // KILLS
-        assert jobs <= 2 * JOBS, f"no factory is seen to run {moments[0]}"
+        site.wait(lambda: gitea.count("queued") < JOBS_PER_KILL, "jobs are taken")
+        gitea.submit(_look_around(site, example), JOBS_PER_KILL)
+        jobs += JOBS_PER_KILL
+        assert jobs <= JOBS_MAX, f"no factory is seen to run {moments[0]}"
         if _kill(site, gitea, moments[0]):
             del moments[0]
     site.wait(lambda: gitea.count("success") + gitea.count("failure") == jobs, "all jobs have ended")
@@ -260,7 +266,7 @@ def test_200_jobs_and_20_kills_share_no_credential_and_leave_no_registration(sit
     assert list(example.directory.iterdir()) == []
     example.output("register")  # Gitea numbers its runners
     registered = gitea.call("GET", f"{ACTIONS}/runners")["runners"][0]["id"] - 1
-    told = f"{jobs} jobs, {KILLS} kills, {registered} runners registered"
+    told = f"{jobs} jobs, {kills} kills, {registered} runners registered"
     record_property("told", f"ci-runner: {told}, machines ended with {dict(Counter(codes(site)))}")
 
 

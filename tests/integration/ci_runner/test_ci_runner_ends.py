@@ -71,6 +71,7 @@ def test_a_runner_that_is_killed_during_its_job_is_a_fault(site, forge):
 
 
 @pytest.mark.parametrize("is_spare", [False, True])
+@pytest.mark.fuzz(but=["gitea-False", "forgejo-True", "github-False", "gitlab-True"])
 def test_a_runner_that_cannot_connect_is_a_fault_with_its_cause(site, forge, deaf_proxy, is_spare):
     message = Machine(site, Example(site, forge), is_spare=is_spare, **_through(deaf_proxy)).message()
     assert (message[:3], "refused" in message) == ("700", True)

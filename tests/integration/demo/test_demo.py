@@ -65,6 +65,7 @@ def _assert_sums_agree(summary: str) -> None:
 @pytest.mark.timeout(1200)  # on a busy host its tiles take their time
 @pytest.mark.slow  # it is made to be watched for two minutes
 @pytest.mark.parametrize(("factories", "seed", "tiles"), [(3, 1, 36), (5, 7, 120), (2, 4, 3), (1, 12, 40)])
+@pytest.mark.fuzz(but=["3-1-36"])
 def test_machines_are_outcomes_and_those_with_work_are_the_queues_takers(
     tmp_path: Path, place: Path, factories: int, seed: int, tiles: int
 ) -> None:

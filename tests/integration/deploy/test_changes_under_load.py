@@ -95,6 +95,7 @@ def live_hosts(host):
 @pytest.mark.parametrize(
     ("processors", "flow"), [pytest.param(6, WORKERS, id="room"), pytest.param(3, 2 * WORKERS, id="full")]
 )
+@pytest.mark.fuzz(but=["full"])
 def test_each_change_takes_one_command_and_loses_no_job(package, processors, flow, record_property):
     with bare_hosts(HOSTS + 1, package) as site:
         site.set_up(HOSTS, processors)

@@ -258,13 +258,16 @@ async def test_after_the_record_is_lost_all_that_runs_is_adopted(own_site):
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-async def test_nothing_is_lost_left_over_or_double_over_many_restarts_of_the_engine(own_site, engine):
+@pytest.mark.parametrize("restarts", [5, pytest.param(20, marks=pytest.mark.fuzz)])
+async def test_nothing_is_lost_left_over_or_double_over_many_restarts_of_the_engine(
+    own_site, engine, restarts
+):
     seed = random.randrange(1 << 30)
     lots = random.Random(seed)
     host = DockerHost(own_site, "sleep $((RANDOM % 10 * 4)); echo 200 done > $JOBOUTPUTS/shutdown_message")
     await host.open_record()
     async with host.keeping() as keeper:
-        for _ in range(20):
+        for _ in range(restarts):
             for _ in range(lots.randrange(1, 5)):
                 keeper.start(host.wish())
             await asyncio.sleep(lots.uniform(0, 4.0))  # the moment of the kill is what is random

@@ -18,7 +18,7 @@ from tests.integration.faults.dying import lose_record
 from tests.integration.faults.engine_space import PATIENCE_SECONDS
 from tests.integration.faults.fate import STAR, Fate
 from tests.integration.faults.scene import directory
-from tests.integration.faults.stories import CROWD, STORIES, engine_points_of
+from tests.integration.faults.stories import CROWD, ENGINE_ROWS, STORIES, engine_points_of
 from tools.waiting import until
 
 pytestmark = [pytest.mark.engine("docker"), pytest.mark.timeout(1200)]
@@ -73,7 +73,7 @@ def _between(stage, member, story):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("row", STORIES)
+@pytest.mark.parametrize("row", ENGINE_ROWS)
 def test_a_kill_in_any_row_of_the_life_cycle_costs_no_container(image, row, record_property):
     points = engine_points_of(row)
     with ThreadPoolExecutor(AT_ONCE) as pool:
@@ -98,6 +98,7 @@ def _outcomes(stage):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kills", [12, 51])
+@pytest.mark.fuzz(but=["12"])
 def test_kills_at_random_moments_of_three_factories_under_load_cost_no_container(
     image, kills, record_property
 ):

@@ -36,6 +36,7 @@ def _containers(site):
 @pytest.mark.timeout(1200)  # each container that is started on a slow host takes seconds
 @pytest.mark.slow
 @pytest.mark.parametrize("kills", [FEW, 50])
+@pytest.mark.fuzz(but=["8"])
 async def test_after_kills_at_any_moment_of_a_start_all_containers_are_seen(site, kills):
     seed = random.randrange(1 << 30)
     ids = await _killed_starts(site, kills, seed)

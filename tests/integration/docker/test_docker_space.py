@@ -61,6 +61,7 @@ class Strangers:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kills", [5, 20])
+@pytest.mark.fuzz(but=["5"])
 def test_an_engine_killed_at_random_moments_costs_no_truth(root, engine, kills, record_property):
     seed = random.randrange(1 << 30)
     lots, image = random.Random(seed), put_image(engine.address)
@@ -154,6 +155,7 @@ class Told:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [30, pytest.param(200, marks=pytest.mark.slow)])
+@pytest.mark.fuzz(but=["30"])
 def test_starts_ends_outcomes_and_accounting_of_many_short_containers_agree_everywhere(
     root, image, count, record_property
 ):

@@ -83,7 +83,7 @@ def run(factory, *words):
     ("machines", "kills"),
     [
         (8, 2),
-        pytest.param(1000, 10, marks=[pytest.mark.slow, pytest.mark.timeout(3600)]),
+        pytest.param(1000, 10, marks=[pytest.mark.fuzz, pytest.mark.timeout(3600)]),
     ],  # one start a second
 )
 def test_each_machine_is_exported_once_though_the_factory_is_killed(places, make_space, machines, kills):

@@ -19,7 +19,6 @@ from tools.space.space import Member, Space
 from tools.waiting import until
 
 FACTORIES = 20
-WINDOWS = 50
 SECONDS_A_WINDOW = 60.0
 """Three of back-off, a claim's wait, the probe, and jobs that take turns on what else the host does."""
 JOBS_MAX = 12
@@ -95,24 +94,25 @@ def space(directory: Path, queue: JobQueue) -> Iterator[Space]:
     made.down()
 
 
-@pytest.mark.slow  # fifty windows of twenty daemons take minutes
+@pytest.mark.slow
+@pytest.mark.parametrize("windows", [10, pytest.param(50, marks=pytest.mark.fuzz)])
 @pytest.mark.timeout(3600)
 def test_twenty_factories_send_one_probe_a_window(
-    space: Space, queue: JobQueue, record_property: Callable[[str, object], None]
+    space: Space, queue: JobQueue, windows: int, record_property: Callable[[str, object], None]
 ) -> None:
     rng, first = Random(1), space.member(1)
     space.start()
-    for number in range(1, WINDOWS + 2):
+    for number in range(1, windows + 2):
         until(lambda number=number: _newest(first) >= number, SECONDS_A_WINDOW, f"window {number}")  # type: ignore[misc]
         queue.fill(rng.choice((0, rng.randint(1, JOBS_MAX))))
     space.stop()
     made = [machine for member in space.members for machine in _read(member, MACHINES)]
     probes = Counter(window for window, ticket in made if ticket == 0)
-    counted = [probes[number] for number in range(1, WINDOWS + 1)]
+    counted = [probes[number] for number in range(1, windows + 1)]
     taken = len(list(queue.taken.iterdir()))
     words = f"{counted.count(2)} with two, {counted.count(0)} with none, {taken} jobs, {len(made)} machines"
-    record_property("told", f"probes of {WINDOWS} windows of {FACTORIES} factories: {words}")
+    record_property("told", f"probes of {windows} windows of {FACTORIES} factories: {words}")
     assert counted.count(0) == 0
     assert counted.count(2) <= 1
     assert max(counted) <= 2
-    assert taken > WINDOWS
+    assert taken > windows

@@ -11,6 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 
+import pytest
+
 from tests.integration.faults.fate import ADOPTED, Fate
 from tests.integration.faults.payloads import MISSING
 from vacnet.machines.lifecycle import fault_points
@@ -105,3 +107,10 @@ def engine_points_of(row: str) -> list[str]:
     """
     points = points_of(row)
     return [point for point in points if ".engine." in point] or points[-1:]
+
+
+ENGINE_ROWS = [
+    pytest.param(row, marks=() if ".engine." in engine_points_of(row)[0] else pytest.mark.fuzz)
+    for row in STORIES
+]
+"""The rows as cases of a test. `tests/unit/machines/test_kills.py` covers those without an engine call."""

@@ -56,6 +56,7 @@ def _shares(count: int, among: int) -> list[int]:
 @pytest.mark.slow
 @KINDS
 @pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.fuzz(but=["1-process"])
 def test_fifty_kills_at_random_moments_of_a_space_under_load_cost_nothing(
     seed: int, kind: Kind, record_property: Callable[[str, object], None]
 ) -> None:

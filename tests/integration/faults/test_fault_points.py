@@ -13,7 +13,7 @@ import pytest
 
 from tests.integration.faults.kinds import KINDS, PROCESS, Kind
 from tests.integration.faults.scene import play
-from tests.integration.faults.stories import STORIES, engine_points_of, points_of
+from tests.integration.faults.stories import ENGINE_ROWS, STORIES, engine_points_of, points_of
 from vacnet.machines.lifecycle import fault_points
 
 AT_ONCE = 4
@@ -24,9 +24,12 @@ ROWS = tuple(dict.fromkeys(point.split(".", maxsplit=1)[0] for point in fault_po
 Tell = Callable[[str, object], None]
 
 
-def _costs(row: str, kind: Kind, passing: int, tell: Tell) -> str:
-    """Play the points of a row and return what was wrong, point by point."""
-    points = points_of(row) if kind is PROCESS else engine_points_of(row)
+def _other_points_of(row: str) -> list[str]:
+    return [point for point in points_of(row) if point not in engine_points_of(row)]
+
+
+def _costs(row: str, points: list[str], kind: Kind, passing: int, tell: Tell) -> str:
+    """Play points of a row and return what was wrong, point by point."""
     with ThreadPoolExecutor(AT_ONCE) as pool:
         wrong = list(pool.map(lambda point: play(STORIES[row], kind, point, passing), points))
     bad = [(point, lines) for point, lines in zip(points, wrong, strict=True) if lines]
@@ -38,19 +41,25 @@ def _costs(row: str, kind: Kind, passing: int, tell: Tell) -> str:
 
 @pytest.mark.slow
 @KINDS
-@pytest.mark.parametrize("row", ROWS)
-def test_a_kill_at_any_fault_point_of_a_row_costs_nothing(
-    row: str, kind: Kind, record_property: Tell
-) -> None:
-    costs = _costs(row, kind, 1, record_property)
+@pytest.mark.parametrize("row", ENGINE_ROWS)
+def test_a_kill_beside_an_engine_call_costs_nothing(row: str, kind: Kind, record_property: Tell) -> None:
+    costs = _costs(row, engine_points_of(row), kind, 1, record_property)
+    assert not costs, costs
+
+
+@pytest.mark.fuzz
+@pytest.mark.parametrize("row", [row for row in ROWS if _other_points_of(row)])
+def test_a_kill_at_any_other_fault_point_costs_nothing(row: str, record_property: Tell) -> None:
+    costs = _costs(row, _other_points_of(row), PROCESS, 1, record_property)
     assert not costs, costs
 
 
 @pytest.mark.slow
+@pytest.mark.fuzz(but=["starting-next-2"])
 @pytest.mark.parametrize("passing", [2, 3])
 @pytest.mark.parametrize("row", [row for row in ROWS if STORIES[row].again])
 def test_a_kill_at_a_later_passing_costs_nothing(row: str, passing: int, record_property: Tell) -> None:
-    costs = _costs(row, PROCESS, passing, record_property)
+    costs = _costs(row, points_of(row), PROCESS, passing, record_property)
     assert not costs, costs
 
 

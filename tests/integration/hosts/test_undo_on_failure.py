@@ -101,6 +101,7 @@ def fewest_working(ends, since, before):
 
 
 @pytest.mark.parametrize("kind", COMMANDS)
+@pytest.mark.fuzz(but=["celery"])
 def test_a_version_that_crashes_hangs_or_fails_its_jobs_is_undone(kind):
     with booted_site(4) as site:
         shop = Shop(site, kind)

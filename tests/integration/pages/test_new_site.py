@@ -166,8 +166,12 @@ def commands_in_sentences():
     return sorted(found, key=lambda command: (command.startswith(changes), command))
 
 
-@pytest.mark.timeout(2400)  # two months are simulated, and libvirt is installed
-def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
+@pytest.mark.timeout(2400)  # up to two months are simulated, and libvirt is installed
+@pytest.mark.parametrize(
+    "month",
+    [pytest.param("{} --set hours=24", id="a day"), pytest.param("{}", id="whole", marks=pytest.mark.fuzz)],
+)
+def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts, month):
     machine, host = set_up_from_a_clone(hosts), hosts.second
     for block in blocks_of(DOCS / "grid-sites/virtual-machines.md"):
         host.do(block)
@@ -188,6 +192,7 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
     around = {
         "vacnet space --web": "{} & curl --fail --retry 8 --retry-connrefused 127.0.0.1:8884; kill $!",
         "vacnet space --simulate queue-empties": IN_TERMINAL,
+        "vacnet simulate month --set defaults.share_half_life_days=0 --compare": month,
         "vacnet health": "{} || [ $? = 1 ]",
         "vacnet health --space": "{} || [ $? = 1 ]",
         "vacnet drain --reason TEXT": "{}; vacnet undrain",  # a later command waits for all drains

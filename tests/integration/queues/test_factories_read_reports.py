@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.engine("redis"), pytest.mark.engine("workers"), pytest
 
 @pytest.mark.parametrize("sandbox", ["none", pytest.param("bwrap", marks=pytest.mark.engine("bwrap"))])
 @pytest.mark.parametrize("kind", ["celery", "rq"])
+@pytest.mark.fuzz(but=["celery-none", "rq-bwrap"])
 def test_the_jobs_shown_are_those_of_the_own_workers_also_after_all_factories_were_killed(
     site, kind, sandbox
 ):

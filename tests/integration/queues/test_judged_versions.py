@@ -55,6 +55,7 @@ class FailingShop(Shop):
 
 @pytest.mark.engine("bwrap")
 @pytest.mark.parametrize("kind", ["rq", "celery"])
+@pytest.mark.fuzz(but=["rq"])
 def test_no_good_version_is_stopped_by_failing_jobs_or_an_outage(site, kind, record_property):
     app = Application(site, kind, Redis(site).url)
     app.command += ["-E"] * (kind == "celery")

@@ -114,6 +114,7 @@ def test_workers_leave_only_once_for_a_backlog_of_larger_ones(site):
 
 
 @pytest.mark.parametrize("is_upgraded", [True, False], ids=["upgraded", "stopped"])
+@pytest.mark.fuzz(but=["upgraded"])
 def test_a_starved_queue_gets_its_share_once_the_old_factory_is_gone(site, is_upgraded):
     mixed = compete(site, "large", "small")
     assert not mixed.asked_to_leave()

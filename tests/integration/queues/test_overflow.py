@@ -50,6 +50,7 @@ def run(sides, jobs):
 
 
 @pytest.mark.parametrize(("own", "rented", "count"), [(16, 8, 1), (32, 200, 24), (32, 200, 32)])
+@pytest.mark.fuzz(but=["16-8-1"])
 def test_jobs_that_fit_at_home_never_go_to_the_cloud(site, own, rented, count):
     sides = start(site, own, rented)
     assert run(sides, add_jobs(sides, count)) == sides.cloud.created == []

@@ -118,6 +118,7 @@ def finish(shop, jobs):
 @pytest.mark.engine("bwrap")
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("kind", ON_POSTGRESQL)
+@pytest.mark.fuzz(but=["procrastinate"])
 def test_workers_scale_from_zero_and_back_also_across_restarts_of_the_server(site, server, kind):
     app = Application(site, kind, server.url)
     shop = Shop(site, app, f"idle_seconds = {IDLE_SECONDS}")

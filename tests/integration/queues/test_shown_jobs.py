@@ -40,6 +40,7 @@ def run_short_jobs(shop):
 
 
 @pytest.mark.parametrize("kind", REPORTING)
+@pytest.mark.fuzz(but=["celery", "sidekiq"])
 def test_states_and_counts_agree_beside_a_foreign_worker_and_after_the_poller_is_killed(site, kind):
     app = Application(site, kind, Redis(site).url, CELERY_WORKER_DISABLE_PREFETCH="1")
     app.submit(HOUR, name="foreign")
@@ -76,6 +77,7 @@ def test_states_and_counts_agree_beside_a_foreign_worker_and_after_the_poller_is
 
 
 @pytest.mark.parametrize("kind", [one for one in REPORTING if one.values[0] != "celery"])
+@pytest.mark.fuzz(but=["rq"])
 def test_health_warns_while_all_jobs_fail(site, kind):
     def is_warned_of(factory):
         return "jobs" in {one.name for one in factory.space().troubles}

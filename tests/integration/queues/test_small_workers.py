@@ -57,6 +57,7 @@ def payloads(shop):
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("kind", ["rq", "celery"])
+@pytest.mark.fuzz(but=["rq"])
 def test_twenty_workers_stay_on_two_cpus(site, two_cpus, kind):
     app = Application(site, kind, Redis(site).url)
     app.command += ["--disable-prefetch"] if kind == "celery" else []  # or one worker takes several jobs

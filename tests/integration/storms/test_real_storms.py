@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.engine("nftables"), pytest.mark.time
 
 SECONDS = Pace(hosts=(3, 3), storm=(120, 180), life=(3, 30), boot=(1, 3), work_seconds=(2, 5), backoff=(2, 5))
 SEEDS = (102, 596)
+CHOSEN = [int(seed) for seed in os.environ.get("STORM_SEEDS", "").split()]
 RECOVERY_SECONDS = 900
 
 
@@ -80,9 +81,9 @@ def check_recovery(storm):
     print(f"new jobs were taken after {until(are_taken, RECOVERY_SECONDS, 'new jobs are taken'):.0f} s")
 
 
-@pytest.mark.parametrize("seed", [*map(int, os.environ.get("STORM_SEEDS", "").split())] or SEEDS)
-def test_real_factories_survive_a_storm_within_their_limits_and_serve_new_jobs(seed):
-    plan = draw(seed, SECONDS)
+@pytest.mark.parametrize("number", CHOSEN or [SEEDS[0], pytest.param(SEEDS[1], marks=pytest.mark.fuzz)])
+def test_real_factories_survive_a_storm_within_their_limits_and_serve_new_jobs(number):
+    plan = draw(number, SECONDS)
     with only_loopback(), directory_with_work() as directory, Space.make(directory / "s", 3) as space:
         storm = RealStorm(plan, space, directory / "storm")
         storm.rage()
@@ -93,7 +94,7 @@ def test_real_factories_survive_a_storm_within_their_limits_and_serve_new_jobs(s
             life = f"{one.created - storm.began:.1f} to {(one.ended or math.inf) - storm.began:.1f}"
             print(one.name, one.target, one.processors, life, one.state, one.message)
         print("orders that were carried out:", *sorted(storm.obeyed))
-        assert storm.obeyed or seed not in SEEDS
+        assert storm.obeyed or number not in SEEDS
         for host, member in enumerate(space.members):
             check_room(storm, host, machines[host])
             assert "Traceback" not in member.log.read_text()
