@@ -489,7 +489,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         digest. Options with their built-in value are left out; see `changed_fields`.
         """
         fields = changed_fields(self, _NOT_IN_DIGEST | self.host_gives)
-        return content_digest(b"vacnet-target", program.without_secrets(fields))
+        return content_digest(b"vacnet-target", program.for_digest(fields))
 
 
 _NOT_IN_DIGEST = {"origin", "places", "host_gives", "image_pipe", "from_outside", "revision"} | {

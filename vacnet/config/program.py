@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -13,6 +14,7 @@ from vacnet.config.patterns import SITE_FILE
 from vacnet.config.queue import Queue
 from vacnet.config.values import Check, RefusedError
 from vacnet.config.variables import NAME, VALUE_MAX
+from vacnet.passwords import without_password
 
 COMMAND_OPTIONS = ("entrypoint", "command", "worker_health_command")
 """Their arguments may be secret."""
@@ -20,7 +22,8 @@ WORDS_MAX = 256
 _OPERATOR = re.compile(r"&&|\$\(|`|(?:^|\s)(?:\|\|?|[12&]?>>?(?:&[12])?|<)|[;&](?=\s|$)")
 """What only a shell understands. Inside a word, most of these are meant as they are, as in an address."""
 _QUOTED = re.compile(r"""\\.|'[^']*'|"(?:[^"\\]|\\.)*\"""", re.DOTALL)
-_PASSWORD = re.compile(r"(?<=://)[^\s/]*@")
+_DIGESTS_LOGIN = re.compile(r"(?<=://)[^\s/]*@")
+"""Narrower than `without_password`, because digests must stay the same between releases."""
 
 _TEXT = values.accept(
     f"text of at most {VALUE_MAX} characters",
@@ -47,11 +50,6 @@ def _command(value: object) -> tuple[str, ...]:
     if command and re.match(r"[A-Z_][A-Z0-9_]*=", command[0]):
         raise RefusedError(": it begins with a variable, which belongs in environment")
     return command
-
-
-def without_password(text: str) -> str:
-    """Hide the user and password of each address in a text."""
-    return _PASSWORD.sub("***@", text)
 
 
 COMMAND = values.secret(Check("a program with its arguments, as a line or a list", _command)).called(
@@ -117,17 +115,21 @@ _SIGNALS = values.choice(
 SIGNAL = replace(_SIGNALS, convert=lambda value: _SIGNALS("SIG" + str(value).upper().removeprefix("SIG")))
 
 
-def without_secrets(options: Mapping[str, object]) -> dict[str, object]:
-    """Return a target's options without the values of `environment` and the passwords in other options.
+def for_digest(options: Mapping[str, object]) -> dict[str, object]:
+    """Return a target's options as digests are made of them: a short secret could be guessed from one."""
+    return without_secrets(options, hide=partial(_DIGESTS_LOGIN.sub, "***@"))
 
-    Digests are made of these, because a short secret could be guessed from a digest.
-    """
+
+def without_secrets(
+    options: Mapping[str, object], hide: Callable[[str], str] = without_password
+) -> dict[str, object]:
+    """Return a target's options without the values of `environment` and the passwords in other options."""
     public = dict(options)
     if isinstance(environment := options.get("environment"), Mapping):
         public["environment"] = dict.fromkeys(environment, "")
     for option in COMMAND_OPTIONS:
         if isinstance(command := options.get(option), tuple):
-            public[option] = tuple(map(without_password, command))
+            public[option] = tuple(map(hide, command))
     if isinstance(queue := options.get("queue"), Queue):
         public["queue"] = queue.without_secrets().as_table()
     return public

@@ -28,6 +28,7 @@ from vacnet.config.options import (
 from vacnet.config.patterns import TARGET_NAME
 from vacnet.config.toml import MergedToml, Path
 from vacnet.config.values import HIDDEN, Check, RefusedError, RefusedPartError
+from vacnet.passwords import without_password
 
 Values = dict[str, object]
 
@@ -50,7 +51,6 @@ SECRET_FORMS = (
 """JSON Web Tokens and private keys, which are hidden whatever the key is called."""
 KEY_FORM = re.compile(r"(?<!sha256:)\b[0-9a-fA-F]{64}\b")
 """Space keys. Checksums look the same."""
-_CREDENTIALS = re.compile(r"//[^/@\s\"]*@")
 
 
 def _without_secrets(value: object, *, in_table: bool) -> object:
@@ -67,7 +67,7 @@ def _without_secrets(value: object, *, in_table: bool) -> object:
 def _mask(text: str) -> str:
     for form in (*SECRET_FORMS, KEY_FORM):
         text = form.sub(HIDDEN, text)
-    return _CREDENTIALS.sub("//***@", text)
+    return without_password(text)
 
 
 def show_value(value: object) -> str:

@@ -11,7 +11,7 @@ from vacnet.config import patterns
 from vacnet.config.digest import changed_fields, content_digest
 from vacnet.config.file_problems import Place
 from vacnet.config.model import MODEL_ALIASES, MODEL_CHOICE, USER_DATA_FILES, USER_DATA_OPTIONS, Model, Target
-from vacnet.config.program import without_secrets
+from vacnet.config.program import for_digest
 from vacnet.config.sections import (
     EMPTY,
     AccountingSettings,
@@ -126,12 +126,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
     def digest(self) -> bytes:
         """Return an 8-byte digest of the settings that a site's factories should share (targets, pipes)."""
-        pipes = [replace(pipe, options=without_secrets(pipe.options)) for pipe in self.pipes]
+        pipes = [replace(pipe, options=for_digest(pipe.options)) for pipe in self.pipes]
         common = {
             "targets": [(target.digest().hex(), target.target_share) for target in self.targets],
             "pipes": [changed_fields(pipe, {"places", "place"}) for pipe in pipes],
-            "target_overrides": {name: without_secrets(one) for name, one in self.target_overrides.items()},
-            "defaults": without_secrets(self.defaults),
+            "target_overrides": {name: for_digest(one) for name, one in self.target_overrides.items()},
+            "defaults": for_digest(self.defaults),
             "user_data_options": self.user_data_options,
         }
         return content_digest(b"vacnet-settings", common)

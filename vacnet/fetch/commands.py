@@ -26,6 +26,7 @@ from vacnet.config.text import clean
 from vacnet.config.values import HIDDEN
 from vacnet.fetch.writers import check_program, first_line
 from vacnet.machines.driver import UnavailableError
+from vacnet.passwords import without_password
 from vacnet.paths import is_file
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks, in_own_thread, uninterrupted
@@ -289,7 +290,7 @@ def _with_parts(arguments: Collection[str]) -> set[str]:
 def quote_output(output: bytes | bytearray, line: str, secrets: Collection[str] = ()) -> str:
     """Return the last line that a command printed, shortened, and without its arguments and `secrets`."""
     text = output.decode(errors="replace").strip().rpartition("\n")[2]
-    text = re.sub(r"(?<=://)[^/\s]*@", f"{HIDDEN}@", text)  # a script may have a password of its own
+    text = without_password(text)  # a script may have a password of its own
     anywhere = sorted(secrets_in(line) | _with_parts(secrets), key=len, reverse=True)
     short = (one for one in secrets if 0 < len(one.strip()) < SECRET_CHARACTERS_MIN)
     if forms := [*map(re.escape, anywhere), *(rf"(?<!\w){re.escape(one.strip())}(?!\w)" for one in short)]:

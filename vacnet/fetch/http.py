@@ -34,6 +34,7 @@ from vacnet.config.text import resolver_problem
 from vacnet.drivers.local_addresses import refuse_local_host
 from vacnet.fetch.files import open_regular
 from vacnet.machines.driver import UnavailableError
+from vacnet.passwords import without_password
 from vacnet.problems import Problem
 
 
@@ -95,6 +96,7 @@ def parse_url(text: str, guard: Guard = Guard.NONE) -> Address:
 
 def redact_url(text: str) -> str:
     """Remove credentials and query values from an address, so that it can be shown."""
+    text = without_password(text)
     try:
         parts = urlsplit(text)
     except ValueError:

@@ -12,10 +12,10 @@ from pathlib import Path
 import msgspec
 
 from vacnet.config.model import Target
-from vacnet.config.program import without_password
 from vacnet.config.variables import TOTAL_MAX, VariableError, expand, parse_variables, references
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Spec
+from vacnet.passwords import without_password
 from vacnet.paths import is_file
 
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -19,12 +19,12 @@ from vacnet.agent.workers.news import WorkerChecked
 from vacnet.api.conditions import TargetProblem
 from vacnet.api.space import WorkerHealth
 from vacnet.config.model import Target
-from vacnet.config.program import without_password
 from vacnet.config.text import clean
 from vacnet.machines.driver import CheckResult, RunsChecks
 from vacnet.machines.lifecycle import State
 from vacnet.machines.machine import Health, Machine, MachineContext
 from vacnet.machines.worker import MachineWorker, Workers
+from vacnet.passwords import without_password
 from vacnet.tasks import Tasks
 
 TIMEOUT_SECONDS = 30.0

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from vacnet.config.model import Model, Target
-from vacnet.config.program import without_password
 from vacnet.config.show import SECRET_NAME
 from vacnet.config.variables import read_assignments, references
 from vacnet.drivers.apptainer.driver import can_set
@@ -18,12 +16,11 @@ from vacnet.drivers.process.prepare import Capabilities
 from vacnet.fetch.user_data import local_path
 from vacnet.host.checks import check_open_secret
 from vacnet.machines.environment import Launch, load_file, read_launch
+from vacnet.passwords import has_password, without_password
 from vacnet.problems import Problem, ProblemError, with_effect
 
 Found = tuple[str, Problem]
 """An option, which is empty for the target as a whole, and what is wrong with it."""
-
-_PASSWORD = re.compile(r"://[^\s/:]*:[^\s/]+@")
 
 
 async def check_program(
@@ -86,7 +83,7 @@ def _check_secrets(target: Target, launch: Launch) -> Iterator[Found]:
             yield "environment_file", problem
     written = " ".join(target.command_line)
     shown = [f"${{{name}}}" for name in sorted(secrets.keys() & references(written))]
-    if not shown and _PASSWORD.search(written):
+    if not shown and has_password(written):
         shown = ["the password in a URL"]
     for what in shown:
         text = f"{what} becomes a command-line argument, which every user of this host can see with `ps`"

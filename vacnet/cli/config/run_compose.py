@@ -13,9 +13,9 @@ from typing import BinaryIO, NamedTuple
 
 from vacnet.command_errors import CommandError, UsageError
 from vacnet.config.compose.project import BYTES_MAX
-from vacnet.config.program import without_password
 from vacnet.drivers.base import shorten
 from vacnet.exits import Exit
+from vacnet.passwords import without_password
 from vacnet.paths import exists, is_dir
 from vacnet.problems import Problem
 

@@ -9,9 +9,9 @@ from urllib.parse import quote, urlsplit
 from vacnet.config.compose.draft import HOST_ONLY, Draft, literal
 from vacnet.config.compose.network import published_address, service_called
 from vacnet.config.libraries.kinds import QueueKind
-from vacnet.config.program import without_password
 from vacnet.config.queue import QUEUE, Server, Service, parse_server
 from vacnet.config.values import RefusedError
+from vacnet.passwords import without_password
 
 GUESSED = "compose.queue-guessed"
 _BROKER = re.compile(r"(rediss?|valkeys?|amqps?|pyamqp|sentinel)://")

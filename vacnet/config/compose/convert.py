@@ -15,10 +15,11 @@ from vacnet.config.long_running import FIZZLE_SECONDS
 from vacnet.config.sections import MIB
 from vacnet.config.show import SECRET_NAME
 from vacnet.config.text import format_size
+from vacnet.passwords import LOGIN
 
 SECRET_LENGTH_MIN = 8
 """A shorter value may be in a command by chance, as `1` or `true` are."""
-_ADDRESS_WITH_LOGIN = r"""[a-z][a-z0-9+]*://[^\s/@'"]*@[^\s'"]*"""
+_ADDRESS_WITH_LOGIN = rf"""[a-z][a-z0-9+]*://{LOGIN}[^\s'"]*"""
 _SECONDS = {"h": 3600, "m": 60, "s": 1, "ms": 1e-3}
 _LIMITS = ("deploy", "resources", "limits")
 
