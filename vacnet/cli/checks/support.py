@@ -42,6 +42,7 @@ from vacnet.console.status_line import WaitingLine
 from vacnet.host.load_config import LoadedConfig, load_config, shell_path
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import read_variables
+from vacnet.passwords import LOGIN
 
 
 class ArchiveMade(msgspec.Struct, frozen=True, kw_only=True):
@@ -161,9 +162,15 @@ def _settings(loaded: LoadedConfig) -> str:
 
 
 def _journal() -> str:
-    command = ["journalctl", "--unit", "vacnet", "--no-pager", "--output", "short-iso", "--lines"]
+    """Return the factory's log, and what systemd said of it.
+
+    `--unit` would add the output of workers, which the factory sends with `output_to_journal`.
+    """
+    own = ("_SYSTEMD_UNIT=vacnet.service", "_TRANSPORT=stdout")
+    of_systemd = ("_PID=1", "UNIT=vacnet.service")
+    command = ["journalctl", "--no-pager", "--output=short-iso", f"--lines={JOURNAL_LINES}"]
     return subprocess.run(  # noqa: S603 (a fixed command of the system)
-        [*command, str(JOURNAL_LINES)],
+        [*command, *own, "+", *of_systemd],
         capture_output=True,
         timeout=JOURNAL_SECONDS,
         check=True,
@@ -199,7 +206,7 @@ SECRET_CHARACTERS_MIN = 4
 FILE_BYTES_MAX = 1 << 20
 
 _PATTERNS: tuple[tuple[re.Pattern[str], str], ...] = (
-    (re.compile(r"://[^/\s@\"']+@"), f"://{HIDDEN}@"),
+    (re.compile(f"://{LOGIN}"), f"://{HIDDEN}@"),
     (re.compile(r"(https?://[^\s?\"']+)\?[^\s\"']+", re.IGNORECASE), rf"\1?{HIDDEN}"),
     (
         re.compile(
@@ -274,7 +281,7 @@ def _variables(target: Target) -> Iterator[str]:
     with suppress(UnavailableError):
         variables = read_variables(target)
     for value in variables.values():
-        yield from (value, *value.splitlines(), *re.findall(r"://[^:/]*:([^/]+)@", value))
+        yield from (value, *value.splitlines(), *re.findall(r"://[^:/]*:(.+)@", value))
 
 
 def _user_data(settings: Settings) -> Iterator[tuple[object, object, Path]]:
