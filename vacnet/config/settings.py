@@ -33,8 +33,6 @@ OVERRIDE_NAME = "override.toml"
 """Name of the file for temporary settings, which a reboot removes. Commands show whether there is one."""
 
 LISTEN_DEFAULT = (format_address("0.0.0.0", PORT_DEFAULT),)  # noqa: S104 - gossip is authenticated
-TARGETS_MAX = 256
-"""As many as the gossip protocol allows a factory."""
 
 
 class HostDefaults(msgspec.Struct, frozen=True, kw_only=True):
@@ -95,7 +93,6 @@ def _settings(reader: Reader, host: HostDefaults, files: Sequence[SourceFile]) -
         name for name in named if any(beginning in prefixes for beginning in _possible_prefixes(name))
     }
     _check_runtimes(reader)
-    _check_number_of_targets(reader, [name for name in named if name not in from_pipes])
     settings = Settings(
         **_sections(reader, host),
         pipes=pipes,
@@ -120,13 +117,6 @@ def _settings(reader: Reader, host: HostDefaults, files: Sequence[SourceFile]) -
 
 
 # --- targets and pipes ------------------------------------------------------------------------------
-
-
-def _check_number_of_targets(reader: Reader, names: Sequence[str]) -> None:
-    if len(names) > TARGETS_MAX:
-        text = f"{len(names)} targets are defined, but a factory can offer only {TARGETS_MAX}"
-        remedy = "remove some, or let one target serve several queues by listing their names in its `queue`"
-        reader.add_problem(("targets", names[TARGETS_MAX]), "targets.too-many", text, remedy)
 
 
 def _options_at(reader: Reader, path: Path) -> tuple[Values, frozenset[str]]:

@@ -21,6 +21,7 @@ from vacnet.drivers.openstack.offer import Offer
 from vacnet.factory.health.warnings import Warnings, flatten
 from vacnet.fetch.pipes import PipePoller
 from vacnet.gossip.constants import TARGETS_MAX
+from vacnet.host.checks import check_number_of_targets
 from vacnet.problems import Problem
 
 REFUSED_MAX = 64
@@ -102,12 +103,7 @@ def all_targets(settings: Settings, pipes: Pipes) -> tuple[Target, ...]:
 
 def too_many(settings: Settings, pipes: Pipes) -> tuple[Problem, ...]:
     """Return a warning if there are more targets than a factory can offer."""
-    targets = _all_targets(settings, pipes)
-    if len(targets) <= TARGETS_MAX:
-        return ()
-    text = f"{len(targets)} targets are defined, but a factory can offer only {TARGETS_MAX}"
-    remedy = f"{targets[TARGETS_MAX].name} and all targets after it are ignored until you remove some"
-    return (Problem("targets.too-many", text, remedy),)
+    return check_number_of_targets(_all_targets(settings, pipes))
 
 
 def _all_targets(settings: Settings, pipes: Pipes) -> tuple[Target, ...]:

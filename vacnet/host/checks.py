@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from shlex import quote
 
 from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.model import Target
 from vacnet.config.site import Settings
+from vacnet.gossip.constants import TARGETS_MAX
 from vacnet.host.control_socket import SocketFileError, refuse_if_taken
 from vacnet.host.settings import nearest_existing
 from vacnet.host.udp_socket import ListenError, bind
@@ -61,6 +63,18 @@ def check_port(address: str) -> Problem | None:
     except ListenError as error:
         return error.problem
     return None
+
+
+def check_number_of_targets(targets: Sequence[Target]) -> tuple[Problem, ...]:
+    """Warn of the targets for which gossip has no room. The others still run."""
+    if len(targets) <= TARGETS_MAX:
+        return ()
+    text = f"{len(targets)} targets are defined, but a factory can offer only {TARGETS_MAX}"
+    remedy = (
+        f"{targets[TARGETS_MAX].name} and all targets after it are ignored until you remove some; "
+        "one target can serve several queues if its `queue` lists their names"
+    )
+    return (Problem("targets.too-many", text, remedy),)
 
 
 def check_secret(path: Path) -> Problem | None:

@@ -504,3 +504,11 @@ def test_the_user_of_a_target_is_checked_in_place_of_that_of_the_host(check, scr
     )
     found = [one for one in where(check(lines)) if one[2].startswith("process-user.")]
     assert found == [(6, "targets.a.process_user", "process-user.unknown")]
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(("count", "ignored"), [(256, []), (257, ["targets.t256"])])
+def test_targets_beyond_the_limit_of_gossip_get_a_warning_and_no_error(check, count, ignored):
+    targets = "".join(f"[targets.t{number}]\n" for number in range(count))
+    problems = check(f'{PROCESS}[defaults]\ncommand = "/bin/true"\n{targets}')
+    assert [one["key"] for one in problems if one["code"] == "targets.too-many"] == ignored

@@ -44,22 +44,6 @@ def test_as_many_as_its_rows_have_room_for_are_offered_and_the_rest_is_told():
     assert (len(all_targets(site, one)), too_many(site, one)) == (200, ())
 
 
-def _problems_of(count):
-    targets = "".join(f'[targets.t{number}]\ncommand = "/bin/true"\n' for number in range(count))
-    text = f'[space]\nname = "s"\n[runtimes.process]\nprocess_user = "nobody"\n{targets}'
-    return read_settings([SourceFile("vacnet.toml", text.encode())], HOST).problems
-
-
-def test_settings_may_have_as_many_targets_as_the_protocol_allows():
-    assert _problems_of(TARGETS_MAX) == ()
-
-
-def test_settings_with_one_more_target_are_refused():
-    (problem,) = _problems_of(TARGETS_MAX + 1)
-    assert problem.code == "targets.too-many"
-    wording.check(problem)
-
-
 def _agent(targets):
     settings = AgentSettings(space="s", factory="f", processors=4, targets=targets)
     return Agent(settings, Restored(epoch=1, instance=b"i" * 8), KEYS, Random(1), 0.0)

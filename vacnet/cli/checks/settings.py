@@ -58,8 +58,9 @@ from vacnet.fetch.http import read_file
 from vacnet.fetch.image_checks import inspect_image
 from vacnet.fetch.user_data import is_local, local_path, read_local
 from vacnet.fetch.writers import check_writers
+from vacnet.gossip.constants import TARGETS_MAX
 from vacnet.gossip.security import cipher_problem
-from vacnet.host.checks import at_setting, check_open_secret, startup_obstacles
+from vacnet.host.checks import at_setting, check_number_of_targets, check_open_secret, startup_obstacles
 from vacnet.host.load_config import LoadedConfig
 from vacnet.host.settings import MORE_FILES, factory_resources
 from vacnet.machines import user_data
@@ -130,6 +131,11 @@ def _machine_names(settings: Settings) -> Iterator[FileProblem]:
             key = pattern if pattern in settings.places else "factory.name"
             yield at_setting(settings, key, error.problem.about("cannot start any machines"))
             return
+
+
+def _number_of_targets(settings: Settings) -> Iterator[FileProblem]:
+    for problem in check_number_of_targets(settings.targets):
+        yield at_target(settings.targets[TARGETS_MAX], "", problem)
 
 
 def _advertised_address(settings: Settings) -> Iterator[FileProblem]:
@@ -459,6 +465,7 @@ _Checks = tuple[Callable[[Settings], Iterator[FileProblem]], ...]
 _CHECKS: _Checks = (
     check_secrets,
     _machine_names,
+    _number_of_targets,
     _advertised_address,
     _check_accounting,
     _check_ca_file,
