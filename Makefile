@@ -25,7 +25,7 @@ SINCE ?=
 # make test-all RESUME=1 leaves out what passed when the same tests last ran
 RESUME ?=
 # Tests also wait, so two workers would leave two cores partly idle. Each worker takes seconds to start.
-test test-clock: WORKERS ?= 3
+test test-clock test-lowest: WORKERS ?= 3
 test-medium: WORKERS ?= 4
 # make wording TESTS=tests/integration/queues
 wording: TESTS = tests/unit
@@ -51,7 +51,7 @@ RUN_PARTS = $(WITH_ENGINES) $(PYTHON_BIN) -m tests.run_all $(addprefix --part=,$
 	--since="$(SINCE)" --workers=$(WORKERS) $(if $(filter-out 0 no,$(RESUME)),--resume) $(TESTS)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo testbed test test-medium test-all test-clock test-newcomer wording fuzz search check docs bench deb rpm lock clean environment
+.PHONY: help demo testbed test test-medium test-all test-clock test-lowest test-newcomer wording fuzz search check docs bench deb rpm lock clean environment
 
 help: ## list these targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -82,6 +82,11 @@ test-all: ## quick, medium and slow tests (hours); PART=routine, SINCE=COMMIT, T
 test-clock: ## the quick unit tests, run a year from now, in another time zone and language
 	@tools/bootstrap dev
 	@$(PYTHON_BIN) -m tests.elsewhere $(PYTEST) -q --tier quick $(CLOCK_TESTS)
+
+test-lowest: ## the quick tests with the lowest versions of libraries that pyproject.toml allows
+	@tools/bootstrap lowest
+	@build/lowest/bin/python -m pytest -n $(WORKERS) --dist loadgroup -q --tier quick \
+		$(addprefix --ignore=,$(STYLE_TESTS)) $(TESTS)
 
 test-newcomer: ## the README's first commands, on a new Debian without engines, as an ordinary user (needs root)
 	@tools/bootstrap dev

@@ -5,11 +5,13 @@ import io
 import re
 import subprocess
 import tokenize
+import tomllib
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import grimp
 import pytest
+from packaging.version import Version
 
 from tests.newcomer import first_commands
 
@@ -126,6 +128,17 @@ def test_no_address_of_a_package_registry_stands_in_the_tree():
         check=False,
     )
     assert found.stdout == ""
+
+
+def test_the_lowest_versions_that_are_tested_are_the_lowest_that_are_allowed():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    extras = project["optional-dependencies"]
+    tested = dict(
+        re.findall(r"^([\w-]+)==(\S+)", (ROOT / "requirements/lowest.txt").read_text(), re.MULTILINE)
+    )
+    for requirement in (*project["dependencies"], *extras["openstack"], *extras["web"]):
+        name, lowest = requirement.split(">=")
+        assert Version(tested[name]) == Version(lowest), f"{name}: run `make lock`"
 
 
 def test_the_readme_says_how_to_try_and_how_to_test():
