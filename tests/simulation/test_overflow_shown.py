@@ -12,7 +12,7 @@ from vacnet.agent.events import HostChanged
 from vacnet.agent.host_facts import HostFacts
 from vacnet.api.space import ProcessorCounts
 from vacnet.api.timeline import Sample, point_of, timeline_of
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.config.toml import SourceFile
 from vacnet.console.factories import describe, status_counts
 from vacnet.console.plot.colours import Depth, palette_for

@@ -21,7 +21,8 @@ import structlog
 
 from tools.bench.figure import Figure, quantiles
 from tools.bench.machines import FACTORY, Script, machine_manager, start_order, wait_for
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import ApptainerSettings, ProcessSettings
 from vacnet.drivers.apptainer.driver import ApptainerDriver
 from vacnet.fetch.user_data import local_path

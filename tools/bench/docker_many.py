@@ -27,7 +27,8 @@ from tools.bench.docker_start import Engine
 from tools.bench.figure import Figure, quantile
 from tools.bench.machines import FACTORY, Script, docker_engine, machine_manager, start_order, wait_for
 from tools.engine import import_tiny_image
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.docker.client import THREADS
 from vacnet.drivers.docker.driver import DockerDriver

@@ -31,7 +31,8 @@ from tools.bench.machines import (
     wait_for,
 )
 from tools.engine import import_tiny_image
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.docker.driver import DockerDriver
 from vacnet.machines.manager import MachineManager

@@ -23,7 +23,8 @@ from typing import cast
 
 from tools.bench.figure import Figure, quantile, quantiles
 from tools.bench.past import example_spec
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.factory.metadata_server import MetadataServer
 from vacnet.machines import directory
 from vacnet.machines.driver import MetadataClient

@@ -17,7 +17,8 @@ from uuid import UUID
 from tools.bench.figure import Figure, pss_mib, quantiles
 from tools.bench.start_up import VACNET, seconds_of
 from tools.space import Space
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.machines.lifecycle import State
 from vacnet.machines.machine import Machine, Now
 from vacnet.machines.rows import build_finish, build_row

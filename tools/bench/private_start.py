@@ -25,7 +25,8 @@ from msgspec.structs import replace
 from tools.bench.figure import Figure, pss_mib
 from tools.bench.machines import FACTORY, Script, machine_manager, start_order, wait_for
 from tools.bench.programs import why_missing
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.network import Network
 from vacnet.config.sections import ProcessSettings
 from vacnet.drivers.process import processes, status

@@ -24,7 +24,8 @@ from pathlib import Path
 from tools.bench.figure import Figure, pss_mib
 from tools.bench.past import example_spec
 from tools.space import Member, Space
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.machines.directory import FINISHED, SPEC
 from vacnet.machines.spec import encode_spec
 

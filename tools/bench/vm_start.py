@@ -27,7 +27,8 @@ from tests.guest.sector import disk
 from tools.bench.figure import Figure, quantiles
 from tools.bench.machines import FACTORY, Script, StartTimes, machine_manager, start_order, wait_for
 from tools.bench.programs import why_missing
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import LibvirtSettings
 from vacnet.drivers.libvirt import client
 from vacnet.drivers.libvirt.disks import overlay

@@ -10,17 +10,18 @@ import ast
 import functools
 import inspect
 import textwrap
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
 
 from tools.pages.markdown import documented, table, with_blocks, with_sections
+from vacnet.config.engines import CLOUD_MODELS, MODEL_TRAITS, Model
 from vacnet.config.layers import BACKOFF_MAX_FACTOR
 from vacnet.config.long_running import FIZZLE_SECONDS, IDLE_SECONDS, MIN_WALLCLOCK_SECONDS
 from vacnet.config.model import DAY_SECONDS, Target
 from vacnet.config.options import FILE_SECTIONS, HOST_SETTINGS, OPTIONS, PIPE_SETTINGS
-from vacnet.config.scopes import SCOPES, Engine, Scope
+from vacnet.config.scopes import SCOPES, Scope
 from vacnet.config.show import toml_text
 from vacnet.config.site import PipeSource
 from vacnet.config.text import format_size
@@ -241,15 +242,21 @@ def _describe(kind: type[msgspec.Struct], setting: Setting) -> tuple[str, str, s
     return f"`{setting.key}`", " ".join([meaning, *limits]), may_be(setting.key, setting.check)
 
 
+def _called(models: Iterable[Model]) -> list[str]:
+    return list(dict.fromkeys(MODEL_TRAITS[model].kind.plural for model in models))
+
+
 def _limits(scope: Scope) -> Iterator[str]:
     """Yield a sentence for each limit on where an option has an effect."""
-    if len(others := [engine for engine in Engine if engine not in scope.engines]) == 1:
+    models = [model for model in Model if scope.machines(MODEL_TRAITS[model])]
+    if len(others := _called(model for model in Model if model not in models)) == 1:
         yield f"Not for {others[0]}."
     elif others:
-        yield f"Only for {' and '.join(scope.engines)}."
-    if scope.not_in_cloud:
-        is_for_none = set(scope.engines) <= {Engine.PROCESS, *scope.not_in_cloud}
-        yield "Not in a cloud." if is_for_none else f"In a cloud, not for {' or '.join(scope.not_in_cloud)}."
+        yield f"Only for {' and '.join(_called(models))}."
+    in_cloud = [model for model in models if model in CLOUD_MODELS]
+    if only_on_host := [model for model in in_cloud if not scope.in_cloud(MODEL_TRAITS[model])]:
+        which = " or ".join(_called(only_on_host))
+        yield "Not in a cloud." if only_on_host == in_cloud else f"In a cloud, not for {which}."
     if scope.need:
         yield f"It has no effect {scope.need.otherwise}."
 

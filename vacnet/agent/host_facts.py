@@ -9,7 +9,7 @@ import msgspec
 
 from vacnet.api.rules import Rule
 from vacnet.api.vetoes import Veto
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.decide.versions import Version
 from vacnet.gossip.rows import RowCondition, SharedSettings
 from vacnet.problems import Problem

@@ -13,7 +13,7 @@ import msgspec
 
 from vacnet.api.processors import Space, in_use_by_target, processors_of
 from vacnet.api.space import FactoryState
-from vacnet.config.model import KIND_OF_MODEL
+from vacnet.config.engines import MODEL_TRAITS
 from vacnet.decide.backoff import WindowState
 
 POINTS_MAX = 1000
@@ -38,7 +38,7 @@ _TEXTS = {
 }
 """For each kind of mark, its text and what it is about."""
 NAMES_MAX = 3
-_KINDS = {model.value: kind for model, kind in KIND_OF_MODEL.items()}
+_KINDS = {model.value: traits.kind.code for model, traits in MODEL_TRAITS.items()}
 
 
 class Point(msgspec.Struct, frozen=True, kw_only=True):

@@ -16,7 +16,8 @@ from vacnet.cli import files
 from vacnet.cli.app import group
 from vacnet.cli.output import print_json, print_message
 from vacnet.command_errors import CommandError
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.show import effective
@@ -202,7 +203,7 @@ def _used_entry(target: Target, settings: Settings, problems: list[str]) -> Entr
     options.pop("target_share", None)  # it is shown as a part of the pipe's share
     if not target.target_share:
         problems.append(str(_NO_SHARE))
-    if target.machine_model is Model.PROCESS:
+    if not target.traits.is_allowed_in_pipes:
         problems.append(str(_PROCESS))
     addresses = {"root_image": target.root_image, "user_data": target.user_data}
     problems += [f"{option}: {_LOCAL}" for option, url in addresses.items() if is_local_host(host_of(url))]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from vacnet.config.model import KIND_OF_MODEL, Metadata, Model, Proof, Target
+from vacnet.config.model import Metadata, Proof, Target
 from vacnet.config.mounts import parse_mount
 from vacnet.config.network import Network
 from vacnet.config.reader import show_value
@@ -29,11 +29,8 @@ PROGRAM_OPTIONS = (
 _Found = tuple[tuple[str, ...], Problem]
 """The options involved, and the problem, which is reported at the first of them."""
 
-_CONTAINERS = frozenset({Model.DOCKER, Model.APPTAINER})
 _MOUNT_NAME_MAX = 36
 """QEMU's limit for the name under which a guest mounts a directory of the host."""
-_CLOUD_IMAGES = frozenset({Model.VM, Model.VM_RAW})
-"""Models whose images support seed disks. CernVMs load their operating system over the network instead."""
 
 
 def find_contradictions(target: Target, *, may_run_processes: bool, from_pipe: bool) -> Iterator[_Found]:
@@ -51,7 +48,7 @@ def find_contradictions(target: Target, *, may_run_processes: bool, from_pipe: b
     yield from _check_private(target)
     yield from _check_engine_objects(target)
     yield from _check_tokens(target)
-    if target.machine_model is Model.PROCESS and not (may_run_processes or target.process_user):
+    if target.traits.uses_sandbox and not (may_run_processes or target.process_user):
         text = (
             "machine_model is process, but this factory runs as root and process_user is not set, so its "
             "machines would run as root"
@@ -76,14 +73,14 @@ def _check_ranges(target: Target) -> Iterator[_Found]:
 
 def _check_payload(target: Target) -> Iterator[_Found]:
     model = target.machine_model
-    if model is not Model.PROCESS and not target.root_image:
+    if target.traits.has_image and not target.root_image:
         text = f"{model} machines need an image, but root_image is not set"
         yield ("root_image", "machine_model", "command"), Problem("target.no-image", text, "set root_image")
-    if target.root_image.startswith("docker://") and model not in _CONTAINERS:
+    if target.root_image.startswith("docker://") and not target.traits.has_container_image:
         text = (
             f"root_image {show_value(target.root_image)} is a container image, but machine_model is {model}"
         )
-        other = 'set root_image to ""' if model is Model.PROCESS else "choose another image"
+        other = "choose another image" if target.traits.has_image else 'set root_image to ""'
         remedy = f"set machine_model to docker or apptainer, or {other}"
         yield ("root_image", "machine_model"), Problem("target.container-image", text, remedy)
     if target.proof is Proof.HEARTBEAT and not target.heartbeat_file:
@@ -94,7 +91,7 @@ def _check_payload(target: Target) -> Iterator[_Found]:
 
 def _check_program(target: Target, *, from_pipe: bool) -> Iterator[_Found]:
     model = target.machine_model
-    if KIND_OF_MODEL[model] == "VM":
+    if not target.traits.runs_program:
         for option in PROGRAM_OPTIONS:
             if getattr(target, option):
                 text = f"{option} applies only to processes and containers, but machine_model is {model}"
@@ -103,10 +100,10 @@ def _check_program(target: Target, *, from_pipe: bool) -> Iterator[_Found]:
         return
     has_entry = target.container_command != "/user_data"
     # A pipe that names no program has forgotten it: Vac never ran an image's own.
-    needs_program = model is Model.PROCESS or (from_pipe and not has_entry)
+    needs_program = not target.traits.has_image or (from_pipe and not has_entry)
     if needs_program and not (target.user_data or target.command_line):
         text = f"user_data is not set, so {model} machines have nothing to run"
-        other = "container_command to a program in the image" if model in _CONTAINERS else "command"
+        other = "container_command to a program in the image" if target.traits.has_image else "command"
         problem = Problem("target.no-user-data", text, f"set user_data, or set {other}")
         yield ("user_data", "machine_model", "container_command", "command"), problem
     if target.command_line and has_entry:
@@ -136,7 +133,7 @@ def _check_long_running(target: Target) -> Iterator[_Found]:
         )
         remedy = "set queue, work_command or min_machines_running, or set idle_seconds to 0"
         yield ("idle_seconds", "queue", "work_command"), Problem("target.idle-needs-count", text, remedy)
-    if KIND_OF_MODEL[target.machine_model] == "VM" and not target.command_line:
+    if not target.traits.runs_program and not target.command_line:
         text = "idle_seconds is set, but vacnet cannot send a signal to a worker in a virtual machine"
         remedy = "set idle_seconds to 0, or run the worker as a process or container"
         yield ("idle_seconds", "machine_model"), Problem("target.idle-on-vm", text, remedy)
@@ -152,7 +149,7 @@ def _check_long_running(target: Target) -> Iterator[_Found]:
 def _check_worker_health(target: Target) -> Iterator[_Found]:
     if not target.worker_health_command:
         return
-    if KIND_OF_MODEL[target.machine_model] == "VM":
+    if not target.traits.runs_program:
         text = "worker_health_command is set, but vacnet cannot run a command inside a virtual machine"
         remedy = "remove it; heartbeat_file detects a virtual machine that hangs"
         yield ("worker_health_command", "machine_model"), Problem("target.check-on-vm", text, remedy)
@@ -207,7 +204,7 @@ def _check_minimum(target: Target) -> Iterator[_Found]:
     if not target.is_long_running:
         text = "min_machines_running is set, but it applies only to long-running workers"
         remedy = "set idle_seconds if the workers run until they get a signal; otherwise use spare_machines"
-        if KIND_OF_MODEL[target.machine_model] == "VM":
+        if not target.traits.runs_program:
             remedy = "use spare_machines for virtual machines"
         yield (
             ("min_machines_running", "idle_seconds"),
@@ -223,7 +220,7 @@ def _check_minimum(target: Target) -> Iterator[_Found]:
 
 def _check_virtual_machine(target: Target) -> Iterator[_Found]:
     model = target.machine_model
-    if KIND_OF_MODEL[model] != "VM":
+    if not target.traits.has_own_kernel:
         return
     for mount in target.mounts:
         name = parse_mount(mount).inside
@@ -231,7 +228,7 @@ def _check_virtual_machine(target: Target) -> Iterator[_Found]:
             text = f"the mount path {name} in the virtual machine is longer than {_MOUNT_NAME_MAX} characters"
             remedy = "write SOURCE:PATH with a shorter PATH"
             yield ("mounts", "machine_model"), Problem("target.mount-too-long", text, remedy)
-    if target.metadata is Metadata.SEED and model not in _CLOUD_IMAGES:
+    if target.metadata is Metadata.SEED and not target.traits.runs_cloud_init:
         text = f"metadata is seed, but {model} machines boot from their own CD-ROM and get metadata over HTTP"
         remedy = "set metadata to http, or set machine_model to vm or vm-raw"
         yield ("metadata", "machine_model"), Problem("target.seed-unsupported", text, remedy)
@@ -240,7 +237,7 @@ def _check_virtual_machine(target: Target) -> Iterator[_Found]:
 def _check_network(target: Target) -> Iterator[_Found]:
     if target.network != Network.NONE:
         return
-    if target.machine_model not in _CLOUD_IMAGES:
+    if not target.traits.runs_cloud_init:
         text = "network is none, but only vm and vm-raw machines can run without a network"
         remedy = "set network to nat, or set machine_model to vm or vm-raw"
         yield ("network", "machine_model"), Problem("target.model-needs-network", text, remedy)
@@ -262,12 +259,14 @@ def _check_network(target: Target) -> Iterator[_Found]:
 
 def _check_private(target: Target) -> Iterator[_Found]:
     model = target.machine_model
-    if target.network == Network.PRIVATE and model is not Model.PROCESS:
+    if target.network == Network.PRIVATE and not target.traits.uses_sandbox:
         text = f"network is private, which is only for processes, but machine_model is {model}"
-        has = "share the host's network" if model is Model.APPTAINER else "have their own ports anyway"
+        has = (
+            "share the host's network" if target.traits.shares_host_network else "have their own ports anyway"
+        )
         remedy = f"set machine_model to process, or set network to nat: {model} machines {has}"
         yield ("network", "machine_model"), Problem("target.private-network-model", text, remedy)
-    if target.private_docker and model is not Model.PROCESS:
+    if target.private_docker and not target.traits.uses_sandbox:
         text = f"private_docker is only for processes, but machine_model is {model}"
         remedy = "set machine_model to process, or set private_docker to false"
         yield ("private_docker", "machine_model"), Problem("target.private-docker-model", text, remedy)
@@ -282,8 +281,9 @@ def _check_private(target: Target) -> Iterator[_Found]:
 
 
 def _check_engine_objects(target: Target) -> Iterator[_Found]:
-    if (model := target.machine_model) is Model.DOCKER:
+    if target.traits.has_named_objects:
         return
+    model = target.machine_model
     if target.docker_network:
         text = f"network names a Docker network, but machine_model is {model}"
         remedy = "set machine_model to docker, or set network to nat"

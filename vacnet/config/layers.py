@@ -17,9 +17,10 @@ from types import MappingProxyType
 import msgspec
 
 from vacnet.config.contradictions import MIN_AND_MAX, PROGRAM_OPTIONS, find_contradictions
+from vacnet.config.engines import Model
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.long_running import with_long_running_defaults
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.options import OPTIONS
 from vacnet.config.reader import Values, merge_value
 from vacnet.config.site import Settings

@@ -13,6 +13,7 @@ import msgspec
 
 from vacnet.config import patterns, program, values
 from vacnet.config.digest import changed_fields, content_digest
+from vacnet.config.engines import MODEL_ALIASES, MODEL_TRAITS, Model, ModelTraits
 from vacnet.config.file_problems import Place
 from vacnet.config.mounts import MOUNT
 from vacnet.config.network import DOCKER_NETWORK, NETWORK, Network
@@ -45,34 +46,6 @@ from vacnet.config.values import (
 
 PROXY_OPTION = "x509_proxy"
 """The user_data option for the proxy, `##user_data_option_x509_proxy##`, as in Vac."""
-
-
-class Model(enum.StrEnum):
-    """`machine_model`: the kind of machine."""
-
-    CERNVM3 = "cernvm3"
-    CERNVM4 = "cernvm4"
-    VM_RAW = "vm-raw"
-    VM = "vm"
-    DOCKER = "docker"
-    APPTAINER = "apptainer"
-    PROCESS = "process"
-
-
-KIND_OF_MODEL: Mapping[Model, str] = MappingProxyType(
-    {
-        Model.CERNVM3: "VM",
-        Model.CERNVM4: "VM",
-        Model.VM_RAW: "VM",
-        Model.VM: "VM",
-        Model.DOCKER: "DC",
-        Model.APPTAINER: "SC",
-        Model.PROCESS: "PR",
-    }
-)
-"""The two-letter codes that `vacnet machines` shows."""
-
-MODEL_ALIASES: Mapping[str, Model] = MappingProxyType({"singularity": Model.APPTAINER})
 
 
 class Proof(enum.StrEnum):
@@ -385,6 +358,11 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """Identifies what its machines run on this host, with the contents of their files; empty if unknown."""
 
     @property
+    def traits(self) -> ModelTraits:
+        """What the machines of its `machine_model` are like."""
+        return MODEL_TRAITS[self.machine_model]
+
+    @property
     def has_count(self) -> bool:
         """Whether something says how many of its jobs wait."""
         return bool(self.work_command or self.queue)
@@ -412,9 +390,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def runs_as_is(self) -> bool:
         """Whether its machines run `command` or their image's own, and so know nothing of vacnet."""
-        is_container = self.machine_model in {Model.DOCKER, Model.APPTAINER}
         has_no_program = not self.user_data and self.container_command == "/user_data"
-        return bool(self.command_line) or (is_container and has_no_program)
+        return bool(self.command_line) or (self.traits.has_container_image and has_no_program)
 
     @property
     def command_line(self) -> tuple[str, ...]:
@@ -465,7 +442,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def host_repositories(self) -> tuple[str, ...]:
         """The CernVM-FS repositories that its machines use from the host. VMs mount their own."""
-        return () if KIND_OF_MODEL[self.machine_model] == "VM" else self.cvmfs_repositories
+        return () if self.traits.has_own_kernel else self.cvmfs_repositories
 
     @property
     def slots_each(self) -> int:

@@ -22,9 +22,10 @@ from itertools import product
 
 import msgspec
 
+from vacnet.config.engines import Model
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.layers import Layer, base_layers, build_target, layer_at, stack
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.options import ENTRY_PREFIXES, OPTIONS, PIPE_CHECKS
 from vacnet.config.patterns import TARGET_NAME
 from vacnet.config.reader import UNKNOWN_KEY, ParsedTable, canonical, read_section, show_value, unknown_name
@@ -306,7 +307,7 @@ class _PipeReader:
         patterns = self.source.allow_images
         spellings = (image, image.removeprefix("docker://"))
         is_allowed = any(fnmatchcase(spelling, pattern) for spelling in spellings for pattern in patterns)
-        if model is not Model.PROCESS and patterns and not is_allowed:
+        if target.traits.has_image and patterns and not is_allowed:
             remedy = f"add it to allow_images in {section} to allow it"
             text = f"{show_value(image)} is not allowed"
             key = f"{target.name}.root_image"

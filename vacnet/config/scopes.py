@@ -1,4 +1,4 @@
-"""Where each option of a target has an effect: on which engines, and together with which other options.
+"""Where each option of a target has an effect: on which machines, and together with which other options.
 
 `vacnet config check` warns of an option outside its scope, and `docs/reference/settings.md` names each scope.
 Combinations that cannot work at all are errors; see `contradictions`.
@@ -6,27 +6,27 @@ Combinations that cannot work at all are errors; see `contradictions`.
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Callable, Mapping
 
 import msgspec
 
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import CLOUD_MODELS, ModelTraits
+from vacnet.config.model import Target
 from vacnet.problems import Problem
 
 NO_EFFECT = "option.no-effect"
 
 
-class Engine(enum.StrEnum):
-    """What runs a machine. Each value is what messages call such machines."""
-
-    PROCESS = "processes"
-    DOCKER = "Docker containers"
-    APPTAINER = "Apptainer containers"
-    VM = "virtual machines"
+Machines = Callable[[ModelTraits], bool]
+"""Selects machines by the traits of their model."""
 
 
-_ENGINES = {Model.PROCESS: Engine.PROCESS, Model.DOCKER: Engine.DOCKER, Model.APPTAINER: Engine.APPTAINER}
+def _all(_traits: ModelTraits) -> bool:
+    return True
+
+
+def _none(_traits: ModelTraits) -> bool:
+    return False
 
 
 class Need(msgspec.Struct, frozen=True):
@@ -40,26 +40,52 @@ class Need(msgspec.Struct, frozen=True):
 class Scope(msgspec.Struct, frozen=True):
     """Where an option has an effect."""
 
-    engines: tuple[Engine, ...] = tuple(Engine)
-    not_in_cloud: tuple[Engine, ...] = ()
-    """Those of `engines` that use the option only on a host."""
+    machines: Machines = _all
+    in_cloud: Machines = _all
+    """Those of `machines` that also use the option in a cloud."""
     need: Need | None = None
-    instead: Mapping[Engine, str] = msgspec.field(default_factory=dict)
-    """How to get what the option promises, on engines that ignore it."""
+    instead: tuple[tuple[Machines, str], ...] = ()
+    """How to get what the option promises, for machines that ignore it. The first match applies."""
 
 
 def _is_confined(target: Target) -> bool:
-    return target.machine_model is not Model.PROCESS or target.sandbox != "none"
+    return not target.traits.uses_sandbox or target.sandbox != "none"
 
 
-_CONTAINERS = (Engine.DOCKER, Engine.APPTAINER)
-_NOT_VM = (Engine.PROCESS, *_CONTAINERS)
-_VM = (Engine.VM,)
+def _with_program(traits: ModelTraits) -> bool:
+    return traits.runs_program
 
-_PROGRAM = Scope(_NOT_VM, not_in_cloud=(Engine.APPTAINER,))
+
+def _with_own_kernel(traits: ModelTraits) -> bool:
+    return traits.has_own_kernel
+
+
+def _with_disk_image(traits: ModelTraits) -> bool:
+    return traits.has_disk_image
+
+
+def _with_container_image(traits: ModelTraits) -> bool:
+    return traits.has_container_image
+
+
+def _with_sandbox(traits: ModelTraits) -> bool:
+    return traits.uses_sandbox
+
+
+def _as_process_user(traits: ModelTraits) -> bool:
+    return traits.runs_as_process_user
+
+
+def _as_container_user(traits: ModelTraits) -> bool:
+    return traits.runs_as_container_user
+
+
+_PROGRAM = Scope(_with_program, in_cloud=lambda traits: traits.runs_program_in_cloud)
 _IMAGE_CHECK = Scope(
-    _VM, instead=dict.fromkeys(_CONTAINERS, "to pin the image, set root_image to docker://NAME@sha256:DIGEST")
+    _with_disk_image,
+    instead=((_with_container_image, "to pin the image, set root_image to docker://NAME@sha256:DIGEST"),),
 )
+_USER_IN_USER_DATA = (_with_own_kernel, "choose the user in user_data")
 _WITH_COUNT = Scope(need=Need(lambda target: target.has_count, "without `queue` or `work_command`"))
 _WITH_USER_DATA = Scope(need=Need(lambda target: target.user_data, "without `user_data`"))
 _WITH_PROXY = Scope(need=Need(lambda target: target.needs_proxy, "unless `user_data_proxy` creates a proxy"))
@@ -80,59 +106,63 @@ _EVERYWHERE = (
 SCOPES: Mapping[str, Scope] = {
     **dict.fromkeys(_EVERYWHERE, Scope()),
     "root_image": Scope(
-        (*_CONTAINERS, Engine.VM), instead={Engine.PROCESS: "to run the image, change machine_model instead"}
+        lambda traits: traits.has_image, instead=((_all, "to run the image, change machine_model instead"),)
     ),
-    "container_command": Scope(_NOT_VM, instead={Engine.VM: "start the program in user_data"}),
+    "container_command": Scope(_with_program, instead=((_all, "start the program in user_data"),)),
     "command": _PROGRAM,
     "entrypoint": _PROGRAM,
     "environment": _PROGRAM,
     "environment_file": _PROGRAM,
     "working_directory": _PROGRAM,
     "stop_signal": _PROGRAM,
-    "init": Scope((Engine.DOCKER,)),
+    "init": Scope(lambda traits: traits.may_run_init),
     "idle_seconds": _PROGRAM,
-    "worker_health_command": Scope(_NOT_VM, not_in_cloud=_CONTAINERS),
+    "worker_health_command": Scope(_with_program, in_cloud=_none),
     "worker_health_seconds": Scope(
-        _NOT_VM, need=Need(lambda target: target.worker_health_command, "without `worker_health_command`")
+        _with_program,
+        need=Need(lambda target: target.worker_health_command, "without `worker_health_command`"),
     ),
-    "exit_codes": Scope(_NOT_VM, instead={Engine.VM: "have the machine write a shutdown message"}),
-    "mounts": Scope(not_in_cloud=(*_CONTAINERS, Engine.VM)),
-    "tmp_binds": Scope(_CONTAINERS, instead={Engine.PROCESS: "list writable directories in mounts"}),
-    "cvmfs_repositories": Scope(_NOT_VM, instead={Engine.VM: "a virtual machine mounts its own"}),
-    "root_device": Scope(_VM, not_in_cloud=_VM),
+    "exit_codes": Scope(_with_program, instead=((_all, "have the machine write a shutdown message"),)),
+    "mounts": Scope(in_cloud=_none),
+    "tmp_binds": Scope(
+        _with_container_image, instead=((_with_sandbox, "list writable directories in mounts"),)
+    ),
+    "cvmfs_repositories": Scope(
+        lambda traits: not traits.has_own_kernel, instead=((_all, "a virtual machine mounts its own"),)
+    ),
+    "root_device": Scope(_with_disk_image, in_cloud=_none),
     "scratch_device": Scope(
-        _VM,
-        not_in_cloud=_VM,
-        need=Need(lambda target: target.machine_model is Model.VM_RAW, "unless `machine_model` is `vm-raw`"),
+        _with_disk_image,
+        in_cloud=_none,
+        need=Need(lambda target: target.traits.has_scratch_disk, "unless `machine_model` is `vm-raw`"),
     ),
-    "metadata": Scope(_VM, not_in_cloud=_VM),
+    "metadata": Scope(lambda traits: traits.uses_metadata_service, in_cloud=_none),
     "image_sha256": _IMAGE_CHECK,
     "image_sha512": _IMAGE_CHECK,
     "image_signing_dn": _IMAGE_CHECK,
     "process_user": Scope(
-        (Engine.PROCESS, Engine.APPTAINER),
-        not_in_cloud=(Engine.APPTAINER,),
-        instead={
-            Engine.DOCKER: "set container_user instead, because the container otherwise runs as root",
-            Engine.VM: "choose the user in user_data",
-        },
+        _as_process_user,
+        in_cloud=_none,
+        instead=(
+            (_as_container_user, "set container_user instead, because the container otherwise runs as root"),
+            _USER_IN_USER_DATA,
+        ),
     ),
     "container_user": Scope(
-        (Engine.DOCKER,),
-        instead={
-            **dict.fromkeys((Engine.PROCESS, Engine.APPTAINER), "set process_user instead"),
-            Engine.VM: "choose the user in user_data",
-        },
+        _as_container_user, instead=((_as_process_user, "set process_user instead"), _USER_IN_USER_DATA)
     ),
-    "sandbox": Scope((Engine.PROCESS,)),
-    "private_docker": Scope((Engine.PROCESS,)),
+    "sandbox": Scope(_with_sandbox),
+    "private_docker": Scope(_with_sandbox),
     "registry_mirror": Scope(
-        (Engine.PROCESS,),
+        _with_sandbox,
         need=Need(lambda target: target.private_docker, "without `private_docker`"),
-        instead=dict.fromkeys(_CONTAINERS, "set the mirror in the container engine's own configuration"),
+        instead=((_with_container_image, "set the mirror in the container engine's own configuration"),),
     ),
-    "allow_new_privileges": Scope((Engine.DOCKER,)),
-    "allow_containers": Scope(_NOT_VM, need=Need(_is_confined, "on processes whose `sandbox` is `none`")),
+    "allow_new_privileges": Scope(lambda traits: traits.may_gain_privileges),
+    "allow_containers": Scope(
+        lambda traits: not traits.has_own_kernel,
+        need=Need(_is_confined, "on processes whose `sandbox` is `none`"),
+    ),
     "heartbeat_seconds": Scope(need=Need(lambda target: target.heartbeat_file, "without `heartbeat_file`")),
     "proof": Scope(need=Need(lambda target: not target.is_long_running, "unless `idle_seconds` is 0")),
     "work_variables": Scope(need=Need(lambda target: target.work_command, "without `work_command`")),
@@ -151,13 +181,14 @@ SCOPES: Mapping[str, Scope] = {
 def why_no_effect(target: Target, option: str, *, in_cloud: bool) -> Problem | None:
     """Return why an option would have no effect on a target's machines, or None if it would have one."""
     scope = SCOPES[option]
-    engine = _ENGINES.get(target.machine_model, Engine.VM)
-    if engine not in scope.engines:
-        remedy = f"remove it; {scope.instead[engine]}" if engine in scope.instead else "remove it"
-        return Problem(NO_EFFECT, f"this option has no effect on {engine}", remedy)
-    if in_cloud and engine in scope.not_in_cloud:
+    traits = target.traits
+    if not scope.machines(traits):
+        instead = next((advice for machines, advice in scope.instead if machines(traits)), "")
+        remedy = f"remove it; {instead}" if instead else "remove it"
+        return Problem(NO_EFFECT, f"this option has no effect on {traits.kind.plural}", remedy)
+    if in_cloud and target.machine_model in CLOUD_MODELS and not scope.in_cloud(traits):
         remedy = "remove it, unless your own hosts run the same target"
-        return Problem(NO_EFFECT, f"this option has no effect on {engine} in a cloud", remedy)
+        return Problem(NO_EFFECT, f"this option has no effect on {traits.kind.plural} in a cloud", remedy)
     if scope.need and not scope.need.is_met(target):
         text = f"this option has no effect {scope.need.otherwise}"
         return Problem(NO_EFFECT, text, "remove it, or change the option that it depends on")

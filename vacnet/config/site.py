@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from vacnet.config import patterns
 from vacnet.config.digest import changed_fields, content_digest
+from vacnet.config.engines import HOST_ENGINE_OF, MODEL_ALIASES, MODEL_TRAITS, OPENSTACK, EngineTraits, Model
 from vacnet.config.file_problems import Place
-from vacnet.config.model import MODEL_ALIASES, MODEL_CHOICE, USER_DATA_FILES, USER_DATA_OPTIONS, Model, Target
+from vacnet.config.model import MODEL_CHOICE, USER_DATA_FILES, USER_DATA_OPTIONS, Target
 from vacnet.config.program import for_digest
 from vacnet.config.sections import (
     EMPTY,
@@ -44,7 +45,7 @@ class PipeSource(msgspec.Struct, frozen=True, kw_only=True):
     """Weight of all its targets together, divided as the pipe says."""
     allow_machine_models: Annotated[
         frozenset[Model], Setting(list_of(MODEL_CHOICE, len(Model) + len(MODEL_ALIASES)))
-    ] = frozenset(Model) - {Model.PROCESS}
+    ] = frozenset(model for model, traits in MODEL_TRAITS.items() if traits.is_allowed_in_pipes)
     """The values of `machine_model` that the pipe may use. `process` is allowed only if you list it here."""
     allow_images: Annotated[tuple[str, ...], Setting(_IMAGE_PATTERNS)] = ()
     """Patterns of the images that the pipe may use, such as `docker://registry.example.org/*`. By default,
@@ -113,9 +114,18 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     @property
+    def in_cloud(self) -> bool:
+        """Whether the factory looks after a project of a cloud, and so runs no machines on its host."""
+        return bool(self.openstack.cloud)
+
+    def engine_of(self, model: Model) -> EngineTraits:
+        """Return the engine to which this factory gives machines of a model. A cloud's may refuse them."""
+        return OPENSTACK if self.in_cloud else HOST_ENGINE_OF[model]
+
+    @property
     def may_run_processes(self) -> bool:
         """Whether processes would run as a user other than root. A project's factory runs none."""
-        return not self.runs_as_root or bool(self.process.process_user or self.openstack.cloud)
+        return not self.runs_as_root or bool(self.process.process_user) or self.in_cloud
 
     @property
     def has_own_process_settings(self) -> bool:

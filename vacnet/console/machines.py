@@ -13,6 +13,7 @@ from vacnet.api.answers import Machines, SpaceMachines
 from vacnet.api.history import EventState
 from vacnet.api.space import MachineState, WorkerHealth
 from vacnet.api.workers import WorkerState
+from vacnet.config.engines import TRAITS_OF_KIND
 from vacnet.console import model
 from vacnet.console.host_names import as_ranges, common_domain, natural_key, short_name
 from vacnet.console.model import EMPTY, Cell, Column, Row, Span, Table, Tone, View, cell
@@ -100,7 +101,7 @@ MEMORY_HIGH = 0.9
 EFFICIENCY_LOW = 0.2
 """The CPU efficiency below which a machine is marked, because it hardly uses its processors."""
 EFFICIENCY_MARKED_AFTER_HOURS = 1.0
-KIND_NAMES = {"PR": "process", "DC": "docker", "SC": "apptainer"}
+KIND_NAMES = {code: traits.kind.name for code, traits in TRAITS_OF_KIND.items()}
 NO_MACHINES = (
     "No machines. `vacnet why` shows why none are starting, and --ended 20 shows how earlier ones ended."
 )

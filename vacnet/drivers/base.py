@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.machines.driver import NameTakenError, StartFailedError, UnavailableError
 from vacnet.machines.environment import NO_LAUNCH, SYSTEM_PATH, Launch, has_launch, read_launch
 from vacnet.machines.spec import LABEL_PREFIX, Spec, machine_paths, parse_machine_id, token_variables

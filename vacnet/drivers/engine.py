@@ -29,11 +29,12 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from vacnet.config.model import Model
+from vacnet.config.engines import EngineTraits
+from vacnet.config.site import Settings
 from vacnet.disk import write_atomically
 from vacnet.drivers.base import AwayError, FailureLog, Locks, RefusalError, find_pattern, start_failure
 from vacnet.machines import selinux
-from vacnet.machines.driver import MachineStatus, StartFailedError, UnavailableError, Usage
+from vacnet.machines.driver import DriverImages, MachineStatus, StartFailedError, UnavailableError, Usage
 from vacnet.machines.lifecycle import PAUSE_SECONDS
 from vacnet.machines.spec import CONSOLE, Spec
 from vacnet.paths import exists
@@ -124,9 +125,7 @@ Obj = TypeVar("Obj", bound=EngineObject)
 class EngineDriver(ABC, Generic[Obj]):
     """Implements `vacnet.machines.driver.Driver` for one engine."""
 
-    name: str
-    models: frozenset[Model]
-    remote = False
+    traits: EngineTraits
     undeleted: frozenset[str] = frozenset()
     engine: ClassVar[str]
     """The engine's name in messages."""
@@ -154,7 +153,7 @@ class EngineDriver(ABC, Generic[Obj]):
         self._objects: Mapping[str, Obj] = {}
         """The engine's objects by machine id, as last listed."""
         self._usages: dict[str, Usage] = {}
-        self._used_file = state_directory / f"{self.name}.used"
+        self._used_file = state_directory / f"{self.traits.name}.used"
         """Exists if this factory has ever started a machine on the engine, even before a restart."""
         self._needed = asyncio.Event()
         """Set once the engine is in use. Until then it is not contacted."""
@@ -170,10 +169,19 @@ class EngineDriver(ABC, Generic[Obj]):
         self._unpinned_until = 0.0
         self._ending: dict[str, asyncio.Event] = {}
         """For each object that is being stopped, an event that is set when something happens to it."""
-        self._failures = FailureLog(self.name)
+        self._failures = FailureLog(self.traits.name)
         self._tasks = Tasks[str, None]()
 
     # --- what each engine implements ----------------------------------------------------------
+
+    @property
+    @abstractmethod
+    def images(self) -> DriverImages:
+        """The images of its targets; `NoImages` if it keeps none on this host."""
+
+    @abstractmethod
+    def use(self, settings: Settings) -> None:
+        """Use the factory's settings for later starts. It is called at first, and after each change."""
 
     @abstractmethod
     async def _check(self) -> None:
@@ -285,7 +293,9 @@ class EngineDriver(ABC, Generic[Obj]):
                     raise
                 self._unpinned_until = time.monotonic() + UNPINNED_SECONDS
                 doing = "pin machines (pin_processors); for now they may use all CPUs"
-                log.warning("engine.round-failed", engine=self.name, doing=doing, error=refusal.message)
+                log.warning(
+                    "engine.round-failed", engine=self.traits.name, doing=doing, error=refusal.message
+                )
             if (obj := (await self._list_objects()).get(spec.id)) is not None:
                 await self._delete(obj)
             (spec.directory / CONSOLE).unlink(missing_ok=True)  # for libvirt it is the sign of a start
@@ -298,7 +308,7 @@ class EngineDriver(ABC, Generic[Obj]):
                 await self._delete(obj)
         except (UnavailableError, RefusalError) as error:
             self._abandoned.add(spec.id)
-            event = f"{self.name}.abandoned"
+            event = f"{self.traits.name}.abandoned"
             log.warning(event, machine=spec.name, id=spec.id, why=str(error))
         await self._drop(spec.id)
 
@@ -374,7 +384,7 @@ class EngineDriver(ABC, Generic[Obj]):
         Raises:
             UnavailableError: the engine does not answer, or cannot end the machine.
         """
-        event = f"{self.name}.stuck"
+        event = f"{self.traits.name}.stuck"
         log.warning(event, id=obj.machine_id, why=why.failed or why.lost)
         with suppress(OSError):  # a full disk: ending the machine matters more than the reason
             await asyncio.to_thread(write_stuck, self._machines / obj.machine_id, why)
@@ -407,7 +417,7 @@ class EngineDriver(ABC, Generic[Obj]):
         self._address_file(machine_id).unlink(missing_ok=True)
 
     def _address_file(self, machine_id: str) -> Path:
-        return self._machines / machine_id / f"{self.name}{ADDRESS_SUFFIX}"
+        return self._machines / machine_id / f"{self.traits.name}{ADDRESS_SUFFIX}"
 
     async def list_machines(self) -> Mapping[str, MachineStatus]:
         """Return all machines of this factory on the engine; see `Driver.list_machines`.
@@ -458,7 +468,7 @@ class EngineDriver(ABC, Generic[Obj]):
     async def _remove_abandoned(self, obj: Obj) -> None:
         with suppress(RefusalError, UnavailableError):  # the next `list_machines` tries again
             await self._delete(obj)
-            event = f"{self.name}.abandoned-removed"
+            event = f"{self.traits.name}.abandoned-removed"
             log.info(event, id=obj.machine_id, removed=str(obj))
 
     async def events(self) -> AsyncIterator[str]:

@@ -19,7 +19,7 @@ from typing import TypeVar
 import structlog
 from msgspec.structs import replace
 
-from vacnet.config.model import PROXY_OPTION, Model, Target
+from vacnet.config.model import PROXY_OPTION, Target
 from vacnet.config.mounts import parse_mount
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.host import host_mounts
@@ -46,7 +46,7 @@ log = structlog.get_logger(__name__)
 def named_paths(target: Target) -> Iterator[str]:
     """Yield the paths on this host that a target's command and mounts name."""
     words = [mount.partition(":")[0] for mount in target.mounts]
-    if target.machine_model is Model.PROCESS:
+    if not target.traits.has_image:
         words += [target.working_directory, target.container_command, *target.command_line]
     return (os.path.normpath(word) for word in words if word.startswith("/"))
 

@@ -31,7 +31,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.config.model import KIND_OF_MODEL, Target
+from vacnet.config.model import Target
 from vacnet.config.mounts import parse_mount
 from vacnet.drivers.base import FILE_SECONDS, HangSafeReader
 from vacnet.drivers.libvirt.client import Connection
@@ -114,7 +114,6 @@ async def check_host_mounts(target: Target, files: HangSafeReader) -> None:
     Raises:
         UnavailableError: one of them does not respond, or cannot be mounted.
     """
-    is_vm = KIND_OF_MODEL[target.machine_model] == "VM"
     for mount in host_mounts(target):
         place = f"{mount.source} in this target's mounts"
         if await files.run(place, mount.source.is_dir):
@@ -122,7 +121,7 @@ async def check_host_mounts(target: Target, files: HangSafeReader) -> None:
         if not await files.run(place, partial(_is_file_or_socket, mount.source)):
             text = f"{place} is not a directory, file or socket on this host"
             raise UnavailableError("mounts.not-directory", text, "mount or create it")
-        if is_vm:
+        if target.traits.has_own_kernel:
             text = f"{place} is not a directory, and a virtual machine can mount only directories"
             raise UnavailableError("mounts.not-directory", text, "mount the directory that contains it")
 

@@ -136,7 +136,7 @@ async def _take_over_at_shutdown(places: Places) -> bool:
         return False
     opened = await _open(places)
     try:
-        return not opened.settings.openstack.cloud and bool(await opened.record.machines(unfinished=True))
+        return not opened.settings.in_cloud and bool(await opened.record.machines(unfinished=True))
     finally:
         await opened.record.close()
 

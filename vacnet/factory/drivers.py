@@ -3,21 +3,30 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.events import Notify
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import (
+    APPTAINER,
+    DOCKER,
+    HOST_ENGINES,
+    LIBVIRT,
+    OPENSTACK,
+    PROCESS,
+    EngineTraits,
+    Model,
+)
+from vacnet.config.model import Target
 from vacnet.config.site import Settings
 from vacnet.drivers.apptainer.driver import ApptainerDriver
 from vacnet.drivers.docker.driver import DockerDriver
-from vacnet.drivers.docker.pull import image_reference
 from vacnet.drivers.engine import EngineDriver, machines_elsewhere
-from vacnet.drivers.image_store import ImageStore
 from vacnet.drivers.libvirt.driver import LibvirtDriver
-from vacnet.drivers.local_addresses import refuse_local_image
 from vacnet.drivers.openstack.driver import OpenStackDriver
 from vacnet.drivers.openstack.offer import Offer
 from vacnet.drivers.process.driver import ProcessDriver
@@ -26,25 +35,85 @@ from vacnet.factory.metadata_server import MetadataServer
 from vacnet.fetch.fetcher import Fetcher
 from vacnet.fetch.images import FetchedImages
 from vacnet.fetch.user_data import local_path
-from vacnet.machines.driver import Driver
+from vacnet.machines.driver import DriverImages, Images, MetadataService
 from vacnet.machines.metadata_pages import SiteMetadata, read_site
 
-AnyDriver = ProcessDriver | DockerDriver | LibvirtDriver | OpenStackDriver
-Leftovers = frozenset[str]
+AnyDriver = ProcessDriver | EngineDriver[Any]
 
 OFFER_SECONDS = 1.0
 
 
-def _earlier_engines(
-    state: Path, current: Sequence[AnyDriver], makers: Mapping[str, Callable[[str, Leftovers], AnyDriver]]
-) -> tuple[AnyDriver, ...]:
-    """Create drivers for the engines that earlier settings named, and in which machines may still run."""
-    addresses = {driver.name: driver.address for driver in current if isinstance(driver, EngineDriver)}
-    return tuple(
-        make(address, leftovers)
-        for name, make in makers.items()
-        for address, leftovers in machines_elsewhere(state, name, addresses.get(name, "")).items()
+class _Order(msgspec.Struct, frozen=True, kw_only=True):
+    """What a driver is made from."""
+
+    settings: Settings
+    state: Path
+    factory: str
+    images: Images
+    metadata: MetadataService
+    address: str = ""
+    """Of an engine that earlier settings named; empty for the one that the settings name."""
+    leftovers: frozenset[str] = frozenset()
+    """The machines that are still on that earlier engine."""
+
+
+def _process(order: _Order) -> ProcessDriver:
+    return ProcessDriver(order.settings.process, order.state, order.factory)
+
+
+def _apptainer(order: _Order) -> ApptainerDriver:
+    settings = order.settings
+    return ApptainerDriver(settings.apptainer, settings.process, order.state, order.factory, local_path)
+
+
+def _docker(order: _Order) -> DockerDriver:
+    own = order.settings.docker
+    chosen = replace(own, socket=order.address or own.socket)
+    return DockerDriver(chosen, order.state, order.factory, leftovers=order.leftovers)
+
+
+def _libvirt(order: _Order) -> LibvirtDriver:
+    own = order.settings.libvirt
+    return LibvirtDriver(
+        replace(own, uri=order.address or own.uri),
+        order.state,
+        order.factory,
+        order.images,
+        order.metadata,
+        processors=order.settings.factory.processors,
+        leftovers=order.leftovers,
     )
+
+
+def _openstack(order: _Order) -> OpenStackDriver:
+    own = order.settings.openstack
+    return OpenStackDriver(
+        replace(own, cloud=order.address or own.cloud),
+        order.state,
+        order.factory,
+        order.settings.space.name,
+        order.images,
+        order.metadata,
+        leftovers=order.leftovers,
+    )
+
+
+MAKERS: Mapping[EngineTraits, Callable[[_Order], AnyDriver]] = {
+    PROCESS: _process,
+    APPTAINER: _apptainer,
+    DOCKER: _docker,
+    LIBVIRT: _libvirt,
+    OPENSTACK: _openstack,
+}
+
+
+def _earlier_drivers(order: _Order, current: Mapping[EngineTraits, AnyDriver]) -> Iterator[AnyDriver]:
+    """Create drivers for the engines that earlier settings named, and in which machines may still run."""
+    for engine, make in MAKERS.items():
+        if engine.has_address:
+            present = current[engine].address if engine in current else ""
+            for address, leftovers in machines_elsewhere(order.state, engine.name, present).items():
+                yield make(replace(order, address=address, leftovers=leftovers))
 
 
 class Drivers:
@@ -63,102 +132,31 @@ class Drivers:
 
         self._images = FetchedImages(fetcher, state / "images", notify)
         self._metadata = MetadataServer(site, settings=initial.metadata)
-        given = self._images, self._metadata
-
-        def docker(socket: str, leftovers: Leftovers = frozenset()) -> DockerDriver:
-            chosen = replace(initial.docker, socket=socket)
-            return DockerDriver(chosen, state, name, leftovers=leftovers)
-
-        def libvirt(uri: str, leftovers: Leftovers = frozenset()) -> LibvirtDriver:
-            chosen = replace(initial.libvirt, uri=uri)
-            processors = initial.factory.processors
-            return LibvirtDriver(chosen, state, name, *given, processors=processors, leftovers=leftovers)
-
-        def openstack(cloud: str, leftovers: Leftovers = frozenset()) -> OpenStackDriver:
-            chosen = replace(initial.openstack, cloud=cloud)
-            return OpenStackDriver(chosen, state, name, initial.space.name, *given, leftovers=leftovers)
-
-        self.cloud = openstack(initial.openstack.cloud) if initial.openstack.cloud else None
+        order = _Order(
+            settings=initial, state=state, factory=name, images=self._images, metadata=self._metadata
+        )
+        self.cloud = _openstack(order) if initial.in_cloud else None
         """The project's driver, if the factory looks after a project instead of its host."""
         self.offer = Offer()
         """What that project has room for."""
-        self.all: tuple[AnyDriver, ...] = (
-            (self.cloud,)
-            if self.cloud
-            else (
-                ProcessDriver(initial.process, state, name),
-                ApptainerDriver(initial.apptainer, initial.process, state, name, local_path),
-                docker(initial.docker.socket),
-                libvirt(initial.libvirt.uri),
-            )
-        )
-        self.image_stores = {one.name: store for one in self.all if (store := self._image_store(one))}
+        drivers = [self.cloud] if self.cloud else [MAKERS[engine](order) for engine in HOST_ENGINES]
+        current = {driver.traits: driver for driver in drivers}
+        self.all = (*drivers, *_earlier_drivers(order, current))
+        self.by_model = {model: current[initial.engine_of(model)] for model in Model}
+        """The driver that starts the machines of each model."""
+        self.images = {driver.traits.name: driver.images for driver in drivers}
         """By the name of the engine."""
-        self.all += _earlier_engines(
-            state, self.all, {"docker": docker, "libvirt": libvirt, "openstack": openstack}
-        )
         self.use(initial)
 
-    def by_model(self) -> dict[Model, Driver]:
-        """Return the driver that starts the machines of each model."""
-        current = [driver for driver in reversed(self.all) if not driver.leftovers]
-        return {model: one for one in current for model in (Model if one is self.cloud else one.models)}
-
-    async def fetch_again(self, target: Target) -> None:
-        """Get the newest version of a target's image, if this host has a copy.
-
-        Raises:
-            UnavailableError: that has failed, and the copy stays.
-        """
-        driver = self.by_model().get(target.machine_model)
-        if isinstance(driver, DockerDriver):
-            await refuse_local_image(target, look_up=True)
-            await driver.pulls.pull_again(image_reference(target.root_image))
-        elif isinstance(driver, ApptainerDriver):
-            await driver.pull_again(target)
-        elif isinstance(driver, LibvirtDriver | OpenStackDriver):
-            await self._images.download_again(target)
-        if self.cloud:
-            self.cloud.forget_images()
-
-    def is_fetching(self, target: Target) -> bool:
-        """Return whether a target's image is being pulled or downloaded."""
-        driver = self.by_model().get(target.machine_model)
-        if isinstance(driver, DockerDriver):
-            return driver.pulls.is_pulling(image_reference(target.root_image))
-        if isinstance(driver, ApptainerDriver):
-            return driver.is_pulling(target)
-        return self._images.is_downloading(target)
-
-    async def identify_image(self, target: Target) -> bytes:
-        """Return a digest of the image under a Docker target's tag; empty if there is none on this host.
-
-        Raises:
-            UnavailableError: the engine does not say.
-        """
-        driver = self.by_model().get(target.machine_model)
-        if isinstance(driver, DockerDriver):
-            return await driver.pulls.identify(image_reference(target.root_image))
-        return b""
-
-    def _image_store(self, driver: AnyDriver) -> ImageStore | None:
-        if isinstance(driver, DockerDriver):
-            return driver.pulls.pulled
-        if isinstance(driver, ApptainerDriver):
-            return driver.images
-        return self._images if isinstance(driver, LibvirtDriver) else None
+    def images_of(self, target: Target) -> DriverImages:
+        """Return the images of the driver that starts a target's machines."""
+        return self.by_model[target.machine_model].images
 
     def stored_image(self, target: Target) -> tuple[str, str] | None:
-        """Return which of `image_stores` keeps a target's image, and under which key."""
-        driver = self.by_model()[target.machine_model]
-        key = ""
-        if isinstance(driver, DockerDriver):
-            key = image_reference(target.root_image)
-        elif isinstance(driver, ApptainerDriver):
-            key = driver.images.key(target)
-        elif isinstance(driver, LibvirtDriver):
-            key = self._images.key(target)
-        return (driver.name, key) if key else None
+        """Return which of `images` keeps a target's image, and under which key."""
+        driver = self.by_model[target.machine_model]
+        key = driver.images.key(target)
+        return (driver.traits.name, key) if key else None
 
     def update_offer(self, targets: Sequence[Target], changed: Callable[[], None]) -> None:
         """Work out `offer` again, without asking the cloud, and call `changed` if it has changed."""

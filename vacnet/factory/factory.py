@@ -143,7 +143,7 @@ class Factory:
         self._drivers = Drivers(lambda: self.settings, record.owner, self._fetcher, self.notify)
         self._host = HostMonitor(
             lambda: self.settings,
-            self._drivers.by_model(),
+            self._drivers.by_model,
             lambda: self._targets.models() | self._manager.models(),
             lambda facts: self._feed(HostChanged(facts)),
         )

@@ -21,7 +21,7 @@ from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
 from vacnet.agent.readiness import MARGIN
 from vacnet.api.rules import Rule
 from vacnet.api.vetoes import Veto
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.config.site import Settings
 from vacnet.decide.versions import Version
 from vacnet.drivers.host import is_low_on_inodes
@@ -246,14 +246,14 @@ async def _probe(driver: Driver) -> Problem | None:
     except TimeoutError:
         return Problem(
             "engine.slow",
-            f"vacnet could not determine within {PROBE_TIMEOUT_SECONDS:g} s whether {driver.name} machines "
-            "can start",
+            f"vacnet could not determine within {PROBE_TIMEOUT_SECONDS:g} s whether {driver.traits.name} "
+            "machines can start",
             "check whether this host is overloaded",
         )
     except Exception as error:  # noqa: BLE001 (a bug in one driver must not stop the others)
         return Problem(
             "engine.bug",
-            f"a bug in vacnet prevented it from checking whether {driver.name} machines can start "
+            f"a bug in vacnet prevented it from checking whether {driver.traits.name} machines can start "
             f"({type(error).__name__}: {error})",
             "please report this",
         )

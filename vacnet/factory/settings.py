@@ -48,7 +48,7 @@ def for_agent(
         memory_bytes=room.memory_bytes,
         disk_bytes=room.disk_bytes,
         gpus=factory.gpus,
-        machines_per_gpu=1 if settings.openstack.cloud else factory.machines_per_gpu,
+        machines_per_gpu=1 if settings.in_cloud else factory.machines_per_gpu,
         weight=factory.benchmark_per_processor or 1.0,
         overload_per_processor=factory.overload_per_processor,
         memory_free_bytes_min=factory.memory_free_bytes_min,
@@ -60,7 +60,7 @@ def for_agent(
         settings_digest=settings.digest(),
         software_version=__version__,
     )
-    if not settings.openstack.cloud:
+    if not settings.in_cloud:
         return of_host
     # Flavors decide on memory, disk and GPUs, and servers need only room for their outputs on this host.
     unlimited = dict.fromkeys(("memory_bytes", "disk_bytes", "gpus", "overload_per_processor"), UNLIMITED)

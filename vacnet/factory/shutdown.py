@@ -57,7 +57,7 @@ class HostShutdown:
     async def stop_machines(self) -> None:
         """Stop all machines and wait for them and their epilogs. The servers of a cloud run on."""
         orders = self._orders
-        if orders.settings().openstack.cloud:
+        if orders.settings().in_cloud:
             return
         orders.is_shutting_down = True
         orders.changed()

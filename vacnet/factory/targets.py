@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from vacnet.api.answers import Flaw
 from vacnet.api.conditions import Topic
+from vacnet.config.engines import Model
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.pipe import ParsedPipe
 from vacnet.config.site import Settings
 from vacnet.drivers.openstack.offer import Offer

@@ -51,7 +51,7 @@ def _address(target: Target) -> Address:
 
 
 class FetchedImages:
-    """Implements `machines.driver.Images` and `ImageStore`. Call `close` before closing the fetcher."""
+    """Implements `machines.driver.Images`. Call `close` before closing the fetcher."""
 
     def __init__(self, fetcher: Fetcher, directory: Path, notify: Callable[[Notify], None]) -> None:
         """`directory` is ``images/`` in the state directory, on the same file system as ``machines/``."""
@@ -92,10 +92,10 @@ class FetchedImages:
         """Remove the link from the directory of a machine."""
         await asyncio.to_thread((directory / ROOT_IMAGE).unlink, missing_ok=True)
 
-    def is_downloading(self, target: Target) -> bool:
+    def is_fetching(self, target: Target) -> bool:
         return not is_local(target.root_image) and _address(target) in self._downloads.running
 
-    async def download_again(self, target: Target) -> None:
+    async def fetch_again(self, target: Target) -> None:
         """Get the newest version of an image that is cached; raise UnavailableError if that fails."""
         if is_local(target.root_image) or target.image_sha256:
             return
@@ -116,6 +116,9 @@ class FetchedImages:
             return "" if is_local(target.root_image) else target.image_sha256 or _address(target).key
         except UnavailableError:  # the address is invalid
             return ""
+
+    async def identify(self, _target: Target, /) -> bytes:
+        return b""
 
     async def has(self, key: str) -> bool:
         return await asyncio.to_thread(lambda: self._cache.has(self._cache.resolve(key)))

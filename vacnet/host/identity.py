@@ -10,7 +10,7 @@ def build_identity(settings: Settings, owner: str, boot_id: str) -> HostIdentity
     """Return what machines are told about this host. `owner` labels the factory's objects in engines."""
     factory = settings.factory
     host, dot, domain = factory.name.partition(".")
-    pins = factory.pin_processors and not settings.openstack.cloud
+    pins = factory.pin_processors and not settings.in_cloud
     return HostIdentity(
         factory=factory.name,
         labelled=owner,

@@ -20,7 +20,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import chain
 from pathlib import Path
 
-from vacnet.config.model import Model, Proof
+from vacnet.config.model import Proof
 from vacnet.disk import UNFINISHED, write_atomically
 from vacnet.machines import selinux
 from vacnet.machines.spec import (
@@ -84,7 +84,7 @@ def write_token(spec: Spec, token: bytes) -> None:
         return
     file = folder / TOKEN
     template = spec.directory / JOBOUTPUTS
-    mode = READABLE if spec.target.machine_model is Model.DOCKER else _SECRET
+    mode = READABLE if spec.target.traits.runs_as_container_user else _SECRET
     if exists(file):  # its driver has given it to the machine's user
         template = file
         mode = stat.S_IMODE(file.lstat().st_mode)

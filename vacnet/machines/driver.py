@@ -7,7 +7,7 @@ The rest of this package knows engines only as a `Driver`. The protocols are imp
 from __future__ import annotations
 
 import enum
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from ipaddress import IPv6Network
 from pathlib import Path
 from typing import Protocol, runtime_checkable
@@ -15,7 +15,8 @@ from typing import Protocol, runtime_checkable
 import msgspec
 
 from vacnet.api.space import WorkerHealth
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import EngineTraits
+from vacnet.config.model import Target
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem, ProblemError
 
@@ -146,12 +147,9 @@ class Driver(Protocol):
     labels name this factory.
     """
 
-    name: str
-    models: frozenset[Model]
+    traits: EngineTraits
     leftovers: frozenset[str]
     """Ids of the machines left on an engine that was replaced in the settings, which starts no new ones."""
-    remote: bool
-    """Its machines run on other hosts, so they outlive a reboot of this one."""
     undeleted: frozenset[str]
     """Ids of machines, also removed ones, of which the last list left something that costs money."""
 
@@ -262,10 +260,8 @@ class NoDriver:
     in the record until it is configured again.
     """
 
-    name = "none"
-    models: frozenset[Model] = frozenset()
+    traits = EngineTraits(name="none", models=frozenset(), is_remote=False, has_address=False)
     leftovers: frozenset[str] = frozenset()
-    remote = False
     undeleted: frozenset[str] = frozenset()
 
     async def probe(self) -> Problem | None:
@@ -307,6 +303,31 @@ def _unsupported(model: str, remedy: str = "") -> Problem:
     return Problem("engine.unsupported", f"this version of vacnet does not support {model}", remedy)
 
 
+class DriverImages(Protocol):
+    """What a factory does with the images of a driver: fetch them again, compare them, remove old ones.
+
+    Methods raise `UnavailableError` or `RefusalError` if an engine fails, and `OSError` if a disk does.
+    """
+
+    def key(self, target: Target, /) -> str:
+        """Return what a target's image is kept under, without any secret; empty if it is never removed."""
+
+    async def has(self, key: str, /) -> bool:
+        """Return whether an image is on this host."""
+
+    async def keep_only(self, keys: Collection[str], /) -> None:
+        """Remove all other images that vacnet has fetched, unless somebody else needs them."""
+
+    def is_fetching(self, target: Target, /) -> bool:
+        """Return whether a target's image is being pulled or downloaded."""
+
+    async def fetch_again(self, target: Target, /) -> None:
+        """Get the newest version of a target's image, if this host has a copy. A failure leaves that."""
+
+    async def identify(self, target: Target, /) -> bytes:
+        """Return a digest of the image that a target's name means here; empty if hosts do not compare it."""
+
+
 # --- images of virtual machines -------------------------------------------------------------------
 
 ROOT_IMAGE = "root_image"
@@ -330,8 +351,8 @@ class DiskImage(msgspec.Struct, frozen=True):
     size_bytes: int
 
 
-class Images(Protocol):
-    """The cache of images.
+class Images(DriverImages, Protocol):
+    """The cache of disk images.
 
     A machine holds its image through a hard link in its own directory. So the image survives restarts of the
     factory and its removal from the cache, and is released with the directory. If `root_image` is a path on

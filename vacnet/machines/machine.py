@@ -19,7 +19,8 @@ from msgspec.structs import replace
 from vacnet.agent.events import Event as AgentEvent
 from vacnet.agent.events import Notify, RoomFreed
 from vacnet.api.space import WorkerHealth
-from vacnet.config.model import Model, Proof, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Proof, Target
 from vacnet.machines.driver import ImageCheck, MachineStatus, Reaction, StopSignal
 from vacnet.machines.lifecycle import Event, State
 from vacnet.machines.meter import Meter

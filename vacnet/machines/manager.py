@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from vacnet.agent.events import AskToLeave, MachineRevised, Notify, PastEnd, RestoredMachine, StartMachine
 from vacnet.agent.events import Event as AgentEvent
 from vacnet.api.space import MachineState
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.decide.placement import Allocation
 from vacnet.gossip.activity import ENDS_KEPT
 from vacnet.gossip.rows import initial_window
@@ -148,7 +148,7 @@ class MachineManager:
         context = self._context
         now = context.now()
         self._workers.begin_after(await record.newest_id())
-        if any(one.driver.remote for one in self._reconcilers):
+        if any(one.driver.traits.is_remote for one in self._reconcilers):
             await self._avoid_freed_names(now.wall)
         for row in await record.machines(unfinished=True):
             machine = restore_machine(row, context.machines_directory / row.id, context.host, now)
@@ -383,7 +383,7 @@ class MachineManager:
     def _find_engine(self, machine: Machine) -> Reconciler:
         """Find the engine that has a machine, or otherwise one that supports its model."""
         model = machine.spec.target.machine_model
-        engines = [one for one in self._reconcilers if model in one.driver.models]
+        engines = [one for one in self._reconcilers if model in one.driver.traits.models]
         holding = (one for one in engines if machine.spec.id in one.driver.leftovers)
         current = (one for one in engines if not one.driver.leftovers)
         return next(holding, next(current, self._no_engine))
@@ -391,7 +391,7 @@ class MachineManager:
     def _add(self, machine: Machine, engine: Reconciler | None = None) -> MachineWorker:
         """Create the worker of a machine; `engine` is given if the machine was found on it."""
         engine = engine or self._find_engine(machine)
-        if machine.earlier_boot and engine.driver.remote:
+        if machine.earlier_boot and engine.driver.traits.is_remote:
             machine.earlier_boot = False
         worker = MachineWorker(Steps(machine, engine.driver, self._context, engine.poll_soon))
         self._workers.add(worker)

@@ -25,7 +25,6 @@ from urllib.parse import urlsplit
 import msgspec
 import structlog
 
-from vacnet.config.model import KIND_OF_MODEL, Model
 from vacnet.config.network import Network
 from vacnet.config.text import decode_text, normalize_user_data
 from vacnet.machines.driver import IPV6_NETWORK, IPV6_ROUTER, MetadataClient
@@ -134,8 +133,10 @@ class MachineMetadata(msgspec.Struct, frozen=True):
         replaced here.
         """
         body = _read(self.client.spec.directory / USER_DATA)
-        if body is not None and self.base and KIND_OF_MODEL[self.client.spec.target.machine_model] == "VM":
-            for url in (*machine_paths(Model.VM, Path()).values(), token_path(Model.VM, Path())):
+        target = self.client.spec.target
+        if body is not None and self.base and target.traits.uses_metadata_service:
+            model = target.machine_model
+            for url in (*machine_paths(model, Path()).values(), token_path(model, Path())):
                 body = body.replace(url.encode(), f"{self.base}{urlsplit(url).path}".encode())
         return body
 

@@ -21,7 +21,8 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import GpusFound, Notify
 from vacnet.agent.starts import OPEN_TICKET
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.machines import directory
 from vacnet.machines.driver import Driver, MachineStatus
 from vacnet.machines.lifecycle import Event, State
@@ -100,7 +101,7 @@ class Reconciler:
             self.may_miss_machines = not getattr(error, "not_installed", False)
             self._end_abandoned_machines()
             for worker in self._workers.on(self.driver):
-                worker.machine.out_of_sight = self.driver.remote
+                worker.machine.out_of_sight = self.driver.traits.is_remote
                 worker.machine.image_check = None
             return
         self._answered_at = self._context.clock.boottime()
@@ -184,18 +185,18 @@ class Reconciler:
     def _report_unread(self, unread: dict[str, str]) -> None:
         """Warn about objects that could not be read, but repeat the same warning only every ten minutes."""
         for machine_id, why in unread.items():
-            fields = {"id": machine_id, "engine": self.driver.name, "why": why}
+            fields = {"id": machine_id, "engine": self.driver.traits.name, "why": why}
             if why and self._context.is_warning_due("machine.unread", machine_id, fields):
                 self._context.notify(Notify("machine.unread", fields, warning=True))
 
     def _report_away(self, why: str) -> None:
         """Log when an engine that is needed stops responding, and when it responds again."""
-        wanted = not self.driver.leftovers and self._context.is_model_used(self.driver.models)
+        wanted = not self.driver.leftovers and self._context.is_model_used(self.driver.traits.models)
         needed = wanted or any(self._workers.on(self.driver))
         if why and not needed:
             return
         if bool(why) != bool(self._why_away):
-            fields = {"engine": self.driver.name, "why": why}
+            fields = {"engine": self.driver.traits.name, "why": why}
             name = "engine.away" if why else "engine.back"
             self._context.notify(Notify(name, fields, warning=bool(why)))
         self._why_away = why
@@ -234,7 +235,7 @@ async def machine_of_object(status: MachineStatus, driver: Driver, context: Mach
     machine = _machine_without_record(status, driver, context, State.ABSENT)
     if machine is not None:
         machine.set_started(status.began_wall, context.now())
-        fields = {"engine": driver.name, "reference": status.reference}
+        fields = {"engine": driver.traits.name, "reference": status.reference}
         context.log_event("machine.adopted", machine, warning=True, **fields)
     return machine
 
@@ -269,7 +270,7 @@ def _spec_from_labels(status: MachineStatus, driver: Driver, home: Path) -> Spec
     """Rebuild a machine's spec, except `deadline_at`, from its labels; None if any is missing or invalid."""
     labels = {key.removeprefix(LABEL_PREFIX): value for key, value in status.labels.items()}
     machine_id = parse_machine_id(status.machine_id)
-    model = min(driver.models, default=None)
+    model = min(driver.traits.models, default=None)
     if machine_id is None or model is None:
         return None
     try:
@@ -332,8 +333,8 @@ async def find_remaining(
                 listed = await driver.list_machines()
         except Exception as error:  # noqa: BLE001 (whatever the error, nothing is known of the machines)
             if not getattr(error, "not_installed", False):
-                why = str(error) or f"{driver.name} did not answer within {ANSWER_SECONDS:g} s"
-                away |= dict.fromkeys(driver.models, why)
+                why = str(error) or f"{driver.traits.name} did not answer within {ANSWER_SECONDS:g} s"
+                away |= dict.fromkeys(driver.traits.models, why)
         else:
             ours = (one for one in listed.values() if one.labels.get(f"{LABEL_PREFIX}factory") == owner)
             left |= {status.machine_id for status in ours if status.running} | driver.undeleted

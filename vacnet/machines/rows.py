@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import PastEnd, RestoredMachine, Ticket
 from vacnet.api.space import MachineState
-from vacnet.config.model import KIND_OF_MODEL, Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.machines.directory import is_silent
 from vacnet.machines.lifecycle import State
 from vacnet.machines.machine import VERDICT_REASONS, Machine, Now
@@ -35,7 +36,7 @@ def build_row(machine: Machine, host: HostIdentity) -> MachineRecord:
         **_common_fields(spec),
         target=target.name,
         model=target.machine_model,
-        kind=KIND_OF_MODEL[target.machine_model],
+        kind=target.traits.kind.code,
         accounting_fqan=target.accounting_fqan,
         benchmark_name=host.benchmark_name,
         benchmark_per_processor=host.benchmark_per_processor,
@@ -246,7 +247,7 @@ def machine_state(machine: Machine, now: Now) -> MachineState:
         state=machine.state,
         processors=spec.processors,
         memory_bytes=spec.memory_bytes,
-        kind=KIND_OF_MODEL[target.machine_model],
+        kind=target.traits.kind.code,
         created=float(spec.created_wall),
         started=_start_for_display(machine.started_wall, now.wall, lived),
         hours=lived / HOUR_SECONDS,
@@ -272,7 +273,7 @@ def machine_state(machine: Machine, now: Now) -> MachineState:
 
 def _memory_in_use(machine: Machine) -> int | None:
     """Return what counts against its limit. The size of QEMU's process does not say what a guest needs."""
-    is_guest = KIND_OF_MODEL[machine.spec.target.machine_model] == "VM"
+    is_guest = machine.spec.target.traits.has_own_kernel
     return machine.meter.memory_bytes if machine.state is State.RUNNING and not is_guest else None
 
 

@@ -16,14 +16,13 @@ from contextlib import suppress
 from pathlib import Path
 from shlex import quote
 
-from vacnet.config.model import KIND_OF_MODEL, Model
+from vacnet.config.engines import MODEL_TRAITS, Model
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem
 
 IMAGE_TYPE = "virt_content_t"
 """The type that libvirt gives to shared images. Policies differ in which other types it can replace."""
 
-_TYPES = {"DC": "container_file_t", "VM": "svirt_image_t"}
 _ATTRIBUTE = "security.selinux"
 _TYPE = 2
 """Position of the type in an SELinux context, after user and role."""
@@ -31,7 +30,7 @@ _TYPE = 2
 
 def relabel_for_engine(directory: Path, model: Model) -> None:
     """Let the engine of this model write to an empty directory."""
-    if wanted := _type_for(model):
+    if wanted := MODEL_TRAITS[model].selinux_type:
         set_type(directory, wanted)
 
 
@@ -58,13 +57,8 @@ def remedies(spec: Spec) -> dict[str, str]:
     return {"permission denied": str(problem)} if problem else {}
 
 
-def _type_for(model: Model) -> str:
-    """Return the type that the engine of a model can write to; empty if any will do."""
-    return _TYPES.get(KIND_OF_MODEL[model], "")
-
-
 def _label_problem(spec: Spec, command: str, to_relabel: Path) -> Problem | None:
-    wanted = _type_for(spec.target.machine_model)
+    wanted = spec.target.traits.selinux_type
     context = _context(spec.directory)
     if not wanted or not context or context[_TYPE] == wanted:
         return None

@@ -20,7 +20,8 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from vacnet import __version__
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import MODEL_TRAITS, Model
+from vacnet.config.model import Target
 from vacnet.config.program import without_secrets
 from vacnet.config.sections import EMPTY
 from vacnet.outcomes import Outcome
@@ -259,17 +260,13 @@ exists until a container that proves itself by its age has run for that long."""
 SPEC = "spec.json"
 
 
-OWN_USER_MODELS = frozenset({Model.APPTAINER, Model.PROCESS})
-"""Machines of these models run as the site's machine user, who owns user_data and joboutputs."""
-
-
 def machine_paths(model: Model, directory: Path) -> dict[str, str]:
     """Return where a machine finds its features and joboutputs, as local paths or metadata service URLs.
 
     They are the same as in Vac 3 and must not change, because payloads rely on them.
     """
     paths = {name: f"{_parent(model, directory)}/{name}" for name in PATH_NAMES}
-    return {**paths, JOBOUTPUTS: "/var/spool/joboutputs"} if model is Model.DOCKER else paths
+    return paths | {JOBOUTPUTS: MODEL_TRAITS[model].joboutputs_place or paths[JOBOUTPUTS]}
 
 
 def token_path(model: Model, directory: Path) -> str:
@@ -283,8 +280,7 @@ def token_variables(spec: Spec) -> dict[str, str]:
 
 
 def _parent(model: Model, directory: Path) -> str:
-    parents = {Model.PROCESS: str(directory), Model.APPTAINER: "/tmp", Model.DOCKER: "/etc"}  # noqa: S108 (inside the container)
-    return parents.get(model, "http://169.254.169.253")
+    return MODEL_TRAITS[model].features_place or str(directory)
 
 
 # --- what a factory gives its machines ------------------------------------------------------------

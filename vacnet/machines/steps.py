@@ -210,7 +210,7 @@ class Steps:
         context.log_event(
             "machine.starting",
             machine,
-            engine=self.driver.name,
+            engine=self.driver.traits.name,
             image=spec.target.root_image or "none",
             processors=spec.processors,
             memory=size(spec.memory_bytes),

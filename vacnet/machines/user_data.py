@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from vacnet.config.model import KIND_OF_MODEL, PROXY_OPTION, Target
+from vacnet.config.model import PROXY_OPTION, Target
 from vacnet.config.text import normalize_user_data
 from vacnet.machines.driver import NoProgramError, StartFailedError
 from vacnet.machines.spec import PATH_NAMES, USER_DATA, HostIdentity, Sources, Spec, machine_paths, token_path
@@ -119,8 +119,9 @@ _ELF = b"\x7fELF"
 
 def executes_user_data(target: Target) -> bool:
     """Whether a target's machines execute their user_data."""
-    is_vm = KIND_OF_MODEL[target.machine_model] == "VM"
-    return not is_vm and not target.runs_as_is and target.container_command == USER_DATA_COMMAND
+    return (
+        target.traits.runs_program and not target.runs_as_is and target.container_command == USER_DATA_COMMAND
+    )
 
 
 def check_program(spec: Spec) -> None:

@@ -390,5 +390,5 @@ class Workers:
     async def _run(self, worker: MachineWorker) -> None:
         await worker.run()
         self._by_id.pop(worker.machine.spec.id, None)
-        if worker.steps.driver.remote:
+        if worker.steps.driver.traits.is_remote:
             self._context.avoid_number(worker.machine.spec.number)

@@ -150,17 +150,21 @@ class AttachedApptainer(AttachedProcess, ApptainerDriver):
         self._program = ""
         self._worker = target
         self._uses_entrypoint = request.uses_entrypoint
-        self.images = ApptainerImages(self._state / "apptainer", settings.apptainer, local_path)
+        self.images = ApptainerImages(
+            self._state / "apptainer", settings.apptainer, local_path, self._program_for
+        )
 
     async def launch(self, spec: Spec) -> Sequence[Output]:
         key = self.images.key(spec.target)
-        if key and not self.is_pulling(spec.target) and not await self.images.has(key):
+        if key and not self.images.is_fetching(spec.target) and not await self.images.has(key):
             self._pull_for_this_machine()
         return await super().launch(spec)
 
     def _pull_for_this_machine(self) -> None:
         """Keep out of the factory's folder, where two pulls of one image would remove each other's files."""
-        self.images = ApptainerImages(self._directory / "image", self.images.settings, local_path)
+        self.images = ApptainerImages(
+            self._directory / "image", self.images.settings, local_path, self._program_for
+        )
         os.environ.update([prepare.marker(self._directory)])  # by which `discard` finds a pull that was left
 
     async def _image_config(self, target: Target, image: Path) -> ImageConfig:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
 
@@ -13,7 +13,8 @@ import structlog
 from msgspec.structs import replace
 
 from vacnet import __version__
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import APPTAINER, DOCKER, PROCESS, EngineTraits
+from vacnet.config.model import Target
 from vacnet.config.site import Settings
 from vacnet.drivers.process.processes import SIGNAL_BASE, boot_id
 from vacnet.exits import Exit
@@ -36,6 +37,12 @@ from vacnet.quantities import size
 
 NOT_STARTED, NOT_EXECUTABLE, NOT_FOUND = 125, 126, 127
 """As in env(1) and `docker run`."""
+MACHINES: Mapping[EngineTraits, Callable[[Settings, Path, Request, Target], AttachedMachine]] = {
+    PROCESS: lambda settings, place, request, _target: AttachedProcess(settings, place, request),
+    APPTAINER: AttachedApptainer,
+    DOCKER: AttachedContainer,
+}
+"""How each engine runs one command, if it runs programs at all."""
 _EXIT_CODES = {
     "program.missing": NOT_FOUND,
     "program.not-found": NOT_FOUND,
@@ -77,7 +84,7 @@ def _announce_pulls(_logger: object, _level: str, line: Mapping[str, object]) ->
 async def _run(settings: Settings, request: Request, target: Target, place: Path, fetcher: Fetcher) -> int:
     host = build_identity(settings, OWNER, boot_id())
     spec = build_spec(target, request, host, place)
-    machine = _new_machine(settings, request, target, place)
+    machine = MACHINES[settings.engine_of(target.machine_model)](settings, place, request, target)
     attendant = Attendant(machine, target.grace_seconds, has_terminal=request.has_terminal)
     try:
         async with attendant.patience:
@@ -90,13 +97,6 @@ async def _run(settings: Settings, request: Request, target: Target, place: Path
     finally:
         await machine.close()
         await fetcher.close()
-
-
-def _new_machine(settings: Settings, request: Request, target: Target, place: Path) -> AttachedMachine:
-    if target.machine_model is Model.PROCESS:
-        return AttachedProcess(settings, place, request)
-    kind = AttachedContainer if target.machine_model is Model.DOCKER else AttachedApptainer
-    return kind(settings, place, request, target)
 
 
 async def _prepare(spec: Spec, host: HostIdentity, fetcher: Fetcher) -> None:
@@ -124,6 +124,6 @@ def _exit_code(ended: MachineStatus, spec: Spec) -> int:
         say(Problem("exec.over-disk", text, "raise disk_gb_per_processor, or write to one of the mounts"))
     elif ended.lost:
         say(Problem("exec.lost", f"the command's exit code is unknown, because {ended.lost}"))
-    elif ended.failed and spec.target.machine_model is Model.PROCESS:
+    elif ended.failed and spec.target.traits.uses_sandbox:  # other engines have printed their reason
         say(ended.failed)
     return NOT_STARTED if ended.exit_code is None else ended.exit_code

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from vacnet.command_errors import CommandError, UsageError, suggest
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.pipe import read_pipe
 from vacnet.config.site import Settings
 from vacnet.exits import Exit
@@ -62,10 +62,10 @@ def find_target(settings: Settings, name: str, fetcher: Fetcher) -> Target:
     if target is None:
         remedy = suggest(name, (one.name for one in targets)) or "`vacnet targets` lists all targets"
         raise CommandError("target.unknown", f"there is no target {name!r}", remedy, exit_code=Exit.NO_INPUT)
-    if settings.openstack.cloud:
+    if settings.in_cloud:
         text = f"this factory runs the workers of {name} in a cloud, where vacnet cannot run a command"
         raise UsageError("exec.in-cloud", text, "use a host that runs them itself, or log in to a server")
-    if target.machine_model not in {Model.PROCESS, Model.APPTAINER, Model.DOCKER}:
+    if not target.traits.runs_program:
         text = f"the workers of {name} are virtual machines, in which vacnet cannot run a command"
         raise UsageError("exec.virtual-machine", text, "log in to one with ssh")
     return target

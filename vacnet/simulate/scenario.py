@@ -12,9 +12,10 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.config.engines import Model
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.layers import build_target, layer_at
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.options import SECTIONS, SITE_CHECKS, field_for_key
 from vacnet.config.reader import Reader, unknown_name
 from vacnet.config.toml import SourceFile, merge_files

@@ -17,7 +17,7 @@ from vacnet.api.conditions import (
     TargetProblem,
 )
 from vacnet.api.rules import Rule
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.config.queue import Queue
 from vacnet.decide.backoff import WindowState
 from vacnet.outcomes import Kind, means

@@ -46,14 +46,14 @@ async def test_one_pull_serves_all_machines_of_a_burst_and_those_after_it(site, 
 async def test_a_tag_is_pulled_again_for_a_restart_and_the_copy_stays_if_that_fails(site, serve):
     registry, image = serve()
     driver, spec = site.driver(), site.spec("exit 3", root_image=image)
-    await driver.pull_again(spec.target)
+    await driver.images.fetch_again(spec.target)
     assert registry.layers_fetched == 0
     assert (await site.run(spec, driver)).exit_code == 3
-    await driver.pull_again(spec.target)
+    await driver.images.fetch_again(spec.target)
     assert registry.layers_fetched == 2
     registry.expected = "nobody may"
     with codes.raises(UnavailableError, "image.pull-failed"):
-        await driver.pull_again(spec.target)
+        await driver.images.fetch_again(spec.target)
     assert (await site.run(site.spec("exit 4", root_image=image), driver)).exit_code == 4
 
 

@@ -18,7 +18,8 @@ from vacnet.agent.events import (
     StartMachine,
     Ticket,
 )
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.drivers.docker.driver import DockerDriver
 from vacnet.drivers.process import processes
 from vacnet.factory.host import HostClock

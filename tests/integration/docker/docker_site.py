@@ -14,7 +14,8 @@ from docker import APIClient
 from docker.errors import NotFound
 
 from tools.waiting import eventually
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.docker.driver import DockerDriver
 from vacnet.drivers.host import CVMFS

@@ -18,7 +18,8 @@ from tests.integration.docker.docker_site import socket_of_engine
 from tests.support.toy_servers import PROGRAMS
 from tests.unit.factory.test_metadata_remote import free_address
 from tests.unit.machines.samples import HOST, spec
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import MetadataSettings
 from vacnet.drivers.openstack.container import container_user_data, with_container_end
 from vacnet.factory.metadata_server import MetadataServer

@@ -19,7 +19,8 @@ from tests.unit.factory.test_metadata_launch import THEIRS, curl
 from tests.unit.factory.test_metadata_remote import free_address
 from tests.unit.machines.samples import HOST, spec
 from tools.waiting import eventually
-from vacnet.config.model import Model, Proof, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Proof, Target
 from vacnet.config.sections import MetadataSettings, OpenStackSettings
 from vacnet.drivers.openstack.driver import OpenStackDriver
 from vacnet.factory.metadata_server import MetadataServer

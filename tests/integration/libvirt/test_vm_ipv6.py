@@ -21,7 +21,7 @@ from tests.integration.libvirt.uplink import (
     set_ipv6,
 )
 from tests.integration.libvirt.vm_site import until
-from vacnet.cli.checks.ipv6 import check_ipv6
+from vacnet.cli.checks.engines.libvirt_ipv6 import check_ipv6
 from vacnet.drivers.libvirt.addresses import network_card, network_names
 from vacnet.machines.driver import IPV6_ROUTER, UnavailableError
 

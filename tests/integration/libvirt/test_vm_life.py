@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests import codes
 from tests.integration.libvirt.vm_site import PATIENCE_SECONDS, until
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.drivers.libvirt import domain
 from vacnet.drivers.process import processes
 from vacnet.machines.directory import read_message, write_token

@@ -16,7 +16,8 @@ from pathlib import Path
 
 from tests.guest.sector import disk
 from tools.waiting import eventually
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import LibvirtSettings
 from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.factory.metadata_server import MetadataServer

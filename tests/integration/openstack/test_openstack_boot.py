@@ -16,7 +16,8 @@ from tests.integration.faults.scene import directory as short_directory
 from tests.integration.faults.truth import record_of
 from tests.unit.machines.samples import HOST, spec
 from tools.space import Space
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import MetadataSettings
 from vacnet.drivers.openstack.container import container_user_data, with_container_end
 from vacnet.factory.metadata_server import MetadataServer

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from tools.waiting import eventually
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import ApptainerSettings, ProcessSettings
 from vacnet.drivers.apptainer.driver import ApptainerDriver
 from vacnet.drivers.process import limits, processes

@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from tests.integration.process.process_site import cgroups_of, of_machines, token, until, with_argument
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.drivers.process import processes, status
 from vacnet.drivers.process.status import SUPERVISOR_LOST
 from vacnet.machines.driver import UnavailableError

@@ -8,7 +8,8 @@ from types import SimpleNamespace
 from tests.integration.queues.asking import PATIENCE_SECONDS
 from tests.unit.machines.samples import spec
 from vacnet.agent.long_running.own_rollout import OwnRollout
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.queue import QUEUE
 from vacnet.config.sections import FetchSettings
 from vacnet.drivers.process import processes

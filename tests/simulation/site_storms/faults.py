@@ -10,7 +10,7 @@ import msgspec
 from vacnet.agent.host_facts import EVERY_TARGET
 from vacnet.api.rules import Rule
 from vacnet.api.vetoes import Veto
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.decide.versions import edited
 from vacnet.problems import Problem
 

@@ -23,7 +23,8 @@ from vacnet.agent.events import (
 )
 from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
 from vacnet.api.rules import Rule
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.decide.placement import Resources, fits
 from vacnet.problems import Problem
 from vacnet.view.why import why_of

@@ -9,7 +9,8 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, HostChanged, KeysChanged, QueueAnswered, Restored, Woke
 from vacnet.agent.host_facts import HostFacts
 from vacnet.api.rules import Rule
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.factory.health.conditions import conditions
 from vacnet.factory.health.warnings import Warnings
 from vacnet.problems import Problem

@@ -13,7 +13,8 @@ from tests.unit.machines.samples import spec
 from tools.space.space import free_ports
 from vacnet.api.status import Status
 from vacnet.cli.checks import host as host_checks
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.machines.directory import FINISHED, prepare
 
 OK, WARNING, CRITICAL = Status.OK, Status.WARNING, Status.CRITICAL

@@ -9,7 +9,8 @@ from tests import wording
 from tests.builders import make_settings
 from vacnet.cli.checks.shutdown import check_shutdown
 from vacnet.cli.files import files
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 
 PODMAN = 'runtimes.docker.socket = "unix:///run/podman/podman.sock"'
 USUAL = {

@@ -6,7 +6,8 @@ import pytest
 
 from tests import wording
 from vacnet.cli.checks.worker_flags import check_flags
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.queue import QUEUE
 from vacnet.machines.environment import read_launch
 

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from tests import wording
 from tests.builders import HOST
 from vacnet.config.digest import content_digest
+from vacnet.config.engines import Model
 from vacnet.config.file_problems import Place
-from vacnet.config.model import Model
 from vacnet.config.peers_file import read_peers
 from vacnet.config.reader import CORRECT_VALUE
 from vacnet.config.sections import GIB, PullPolicy

@@ -8,7 +8,8 @@ from tests import wording
 from tests.builders import make_settings
 from tests.unit.config import test_pipe
 from tests.unit.config.test_settings import SPACE, read
-from vacnet.config.model import Model, Proof
+from vacnet.config.engines import Model
+from vacnet.config.model import Proof
 from vacnet.config.queue import QUEUE, Sentinels, Service
 from vacnet.config.show import effective
 

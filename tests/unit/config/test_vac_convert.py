@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from tests import wording
 from tests.builders import make_settings
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.config.sections import GIB
 from vacnet.config.toml import SourceFile
 from vacnet.config.vac.convert import convert

@@ -1,7 +1,8 @@
 """Specs and containers for tests of what needs no engine."""
 
 from tests.unit.drivers.spec_samples import sample_spec
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.drivers.docker.status import Container
 
 MIB = 1 << 20

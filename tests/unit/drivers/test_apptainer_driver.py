@@ -6,7 +6,8 @@ import pytest
 
 from tests import wording
 from tests.unit.drivers.spec_samples import sample_spec
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import ApptainerSettings
 from vacnet.drivers.apptainer import driver
 from vacnet.drivers.apptainer import images as images_of_apptainer
@@ -35,7 +36,7 @@ async def test_a_failed_pull_has_a_remedy_for_apptainer(tmp_path, stderr):
     program = tmp_path / "apptainer"
     program.write_text(f"#!/bin/sh\necho 'FATAL: {stderr}' >&2\nexit 255\n")
     program.chmod(0o755)
-    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
+    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name), None)
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
     with wording.raises(UnavailableError, "image.pull-failed"):
         await images.ensure_image(target, str(program), HangSafeReader())
@@ -47,7 +48,7 @@ async def test_each_program_gets_its_directories_in_its_own_variables(tmp_path, 
     script, name = tmp_path / program, program.upper()
     script.write_text(f'#!/bin/sh\necho "${name}_TMPDIR ${name}_CACHEDIR" >"$3"\n')
     script.chmod(0o755)
-    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
+    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name), None)
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
     made = await images.ensure_image(target, str(script), HangSafeReader())
     part = made.with_suffix(".part")
@@ -58,7 +59,7 @@ async def test_each_program_gets_its_directories_in_its_own_variables(tmp_path, 
 
 
 async def test_a_program_that_is_gone_is_no_full_disk(tmp_path):
-    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
+    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name), None)
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
     with wording.raises(UnavailableError, "image.pull-file-error"):
         await images.ensure_image(target, "/none/apptainer", HangSafeReader())
@@ -66,7 +67,7 @@ async def test_a_program_that_is_gone_is_no_full_disk(tmp_path):
 
 async def test_an_image_in_an_unavailable_repository_gets_the_cvmfs_remedy(tmp_path, monkeypatch):
     monkeypatch.setattr(images_of_apptainer, "CVMFS", tmp_path)
-    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
+    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name), None)
     target = Target(name="t", machine_model=Model.APPTAINER, root_image=f"{tmp_path}/a.example.org/x.sif")
     with wording.raises(UnavailableError, "cvmfs.unavailable"):
         await images.ensure_image(target, "apptainer", HangSafeReader())

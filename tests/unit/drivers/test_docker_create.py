@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from tests.unit.drivers.docker_samples import MIB, spec_in
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import payload_variables
 from vacnet.drivers.docker import create

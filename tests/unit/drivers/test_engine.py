@@ -9,9 +9,11 @@ from structlog.testing import capture_logs
 
 from tests import codes, wording
 from tests.unit.drivers.docker_samples import spec_in
+from vacnet.config.engines import EngineTraits
 from vacnet.drivers import engine
 from vacnet.drivers.base import AwayError, RefusalError
 from vacnet.drivers.engine import EngineDriver, EngineObject
+from vacnet.drivers.images import NoImages
 from vacnet.machines.driver import MachineStatus, StartFailedError, UnavailableError, Usage
 
 
@@ -27,8 +29,8 @@ class Thing(EngineObject):
 class ToyDriver(EngineDriver[Thing]):
     """An engine in memory; `fails` by method: what it raises."""
 
-    name = "toy"
-    models = frozenset()
+    traits = EngineTraits(name="toy", models=frozenset(), is_remote=False, has_address=True)
+    images = NoImages()
     engine = "the toy"
     objects = "things"
     remedies = MappingProxyType({"no room": "make room"})
@@ -40,6 +42,9 @@ class ToyDriver(EngineDriver[Thing]):
         self.cleaned = []
         self.obeys = True
         self.asked = 0
+
+    def use(self, settings):
+        """It has no settings."""
 
     def fail(self, method):
         if method in self.fails:

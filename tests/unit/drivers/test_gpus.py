@@ -11,7 +11,8 @@ import pytest
 from tests import codes, wording
 from tests.support.gpus import add_amd, add_nvidia
 from tests.unit.drivers.spec_samples import sample_spec
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers import gpus
 from vacnet.drivers.docker.create import ContainerPlan

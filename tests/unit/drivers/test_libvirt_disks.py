@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from tests import wording
 from tests.unit.drivers.libvirt_samples import spec_of
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.drivers.libvirt import disks
 from vacnet.drivers.libvirt.disks import CLUSTER, GB, SIZE_MAX, machine_disks, overlay, qcow2_bytes
 from vacnet.machines.driver import DiskImage, ImageFormat, UnavailableError

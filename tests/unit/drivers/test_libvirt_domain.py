@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.unit.drivers.libvirt_samples import parsed, plan_of
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.drivers.libvirt import domain
 from vacnet.drivers.libvirt.domain import build_labels, domain_xml
 from vacnet.machines.driver import ImageFormat

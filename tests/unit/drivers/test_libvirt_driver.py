@@ -16,7 +16,8 @@ from tests import codes
 from tests.builders import make_settings
 from tests.guest.sector import disk
 from tests.unit.drivers.libvirt_samples import spec_of
-from vacnet.config.model import Metadata, Model
+from vacnet.config.engines import Model
+from vacnet.config.model import Metadata
 from vacnet.config.network import Network
 from vacnet.config.sections import LibvirtSettings
 from vacnet.drivers.libvirt import driver as libvirt_driver

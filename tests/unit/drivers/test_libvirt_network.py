@@ -8,7 +8,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from tests.unit.drivers.libvirt_samples import off, parsed, spec_of
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.drivers.libvirt import domain as libvirt_domain
 from vacnet.drivers.libvirt.addresses import (
     NUMBERS_MAX,

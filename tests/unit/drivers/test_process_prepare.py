@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.drivers.host import permits
 from vacnet.drivers.process import limits, prepare, sandbox, status
 from vacnet.drivers.process.by_hand import equivalent_command

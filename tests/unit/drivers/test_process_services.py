@@ -7,7 +7,8 @@ import pwd
 import pytest
 
 from tests import wording
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.network import Network
 from vacnet.drivers.process import system_calls
 from vacnet.drivers.process.sandbox import NOT_INSTALLED, TURNED_OFF

@@ -13,7 +13,8 @@ from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.space import FactoryState
 from vacnet.api.vetoes import Veto
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.factory.control import answers
 from vacnet.factory.control.answers import conditions, numbers

@@ -4,13 +4,13 @@ import asyncio
 import os
 
 import pytest
+from msgspec.structs import replace
 
 from tests import wording
 from tests.builders import make_settings
 from vacnet.api.vetoes import Veto
-from vacnet.config.model import Model
+from vacnet.config.engines import PROCESS, Model
 from vacnet.factory import host as host_module
-from vacnet.factory.drivers import Drivers
 from vacnet.factory.host import HostMonitor
 from vacnet.problems import Problem
 
@@ -20,7 +20,7 @@ GONE = Problem("test.gone", "gone")
 class Engine:
     """An engine that only answers, or not."""
 
-    name = "toy engine"
+    traits = replace(PROCESS, name="toy engine")
 
     def __init__(self):
         self.problem = None
@@ -57,13 +57,6 @@ def test_load_memory_and_disk_are_those_of_this_host(host, told):
     assert told[0].processors == os.cpu_count()
     assert 1 << 20 < told[0].memory_free_bytes < 1 << 50
     assert 1 << 20 < told[0].disk_free_bytes < 1 << 62
-
-
-async def test_every_model_has_a_driver(tmp_path):
-    settings = make_settings(state_directory=str(tmp_path))
-    drivers = Drivers(lambda: settings, "f", None, None)
-    assert set(drivers.by_model()) == set(Model)
-    await drivers.close()
 
 
 async def test_the_models_of_an_engine_are_away_while_it_is(host, told, engine):

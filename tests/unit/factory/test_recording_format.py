@@ -33,7 +33,8 @@ from vacnet.agent.host_facts import HostFacts
 from vacnet.api.conditions import TargetProblem
 from vacnet.api.rules import Rule
 from vacnet.api.vetoes import Veto
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.factory.past import recording_format as recording
 from vacnet.factory.past.recording_format import (
     Entry,

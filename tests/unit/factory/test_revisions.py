@@ -362,15 +362,18 @@ async def test_a_target_that_waits_for_its_image_has_not_failed_and_is_woken_whe
 
     monkeypatch.setattr(ToyRuntime, "start", still_pulling)
     monkeypatch.setattr(images, "CHECK_SECONDS", 0.002)
-    pulling, fed = [False, True, True], []
-    drivers = SimpleNamespace(is_fetching=lambda _target: pulling.pop(), identify_image=identify)
+    pulling = [False, True, True]
+    fed = []
+    own_images = SimpleNamespace(is_fetching=lambda _target: pulling.pop(), identify=identify)
+    drivers = SimpleNamespace(images_of=lambda _target: own_images)
     async with host.running():
         task = asyncio.create_task(Images(host.revisions, drivers, None, fed.append, lambda: None).run())
         host.manager.start(host.stage.request("waits", host.revisions.definition("shop")))
         await eventually(lambda: fed)
         task.cancel()
         await asyncio.wait([task])
-    assert (fed, pulling) == ([WakeOrdered("shop")], [])
+    assert fed == [WakeOrdered("shop")]
+    assert pulling == []
     assert [one.is_failure for one in host.stage.events if isinstance(one, MachineNotMade)] == [False]
 
 
@@ -383,9 +386,10 @@ async def test_a_restart_that_failed_is_tried_again_at_once_after_an_edit_of_the
         return b""
 
     monkeypatch.setattr(images, "CHECK_SECONDS", 0.002)
-    drivers = SimpleNamespace(fetch_again=fetch_again, identify_image=identify)
+    source = SimpleNamespace(fetch_again=fetch_again, identify=identify)
+    drivers = SimpleNamespace(images_of=lambda _target: source)
     async with host.running():
-        fetcher = Images(host.revisions, drivers, drivers, [].append, lambda: None)
+        fetcher = Images(host.revisions, drivers, source, [].append, lambda: None)
         task = asyncio.create_task(fetcher.run())
         host.revisions.order_restart("shop", 1)
         await eventually(lambda: fetcher.failure("shop"))

@@ -14,7 +14,8 @@ from unittest.mock import patch
 from tests.unit.fetch.fetch_samples import Wall, new_fetcher
 from tests.unit.fetch.fetch_servers import answer
 from vacnet.agent.events import Notify
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.fetch import images
 from vacnet.fetch.image_download import DownloadProgress
 from vacnet.fetch.images import FetchedImages

@@ -61,13 +61,13 @@ async def test_for_a_restart_the_server_is_asked_at_once_and_must_answer(tmp_pat
     async with site(tmp_path) as here:
         async with serving(source) as server:
             target = here.target(server.url())
-            await here.cache.download_again(target)
+            await here.cache.fetch_again(target)
             assert server.requests == [], "an image that this host has never needed is left alone"
             await here.cache.hold(target, here.machine(0))
             source.body, source.etag = raw_image(fill=b"newer"), '"two"'
-            await here.cache.download_again(target)
+            await here.cache.fetch_again(target)
         with pytest.raises(UnavailableError):
-            await here.cache.download_again(target)
+            await here.cache.fetch_again(target)
         assert (await here.cache.hold(target, here.machine(1))).path.read_bytes() == source.body
 
 

@@ -213,7 +213,7 @@ async def test_docker_is_not_told_to_pull_from_a_local_registry(tmp_path, regist
 
 
 async def test_apptainer_is_not_told_to_pull_from_a_local_server(tmp_path):
-    images = ApptainerImages(tmp_path, ApptainerSettings(), local_path)
+    images = ApptainerImages(tmp_path, ApptainerSettings(), local_path, None)
     for image in ("docker://inside.test/a", "oras://0/a", *(f"http://{host}:81?a" for host in LOCAL_HOSTS)):
         with raises(REFUSED):
             await images.ensure_image(

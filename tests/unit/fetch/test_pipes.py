@@ -12,7 +12,7 @@ from tests.builders import make_settings
 from tests.unit.fetch.fetch_samples import new_fetcher, record
 from tests.unit.fetch.fetch_servers import answer, says, serving
 from tools.waiting import eventually
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.config.pipe import ParsedPipe
 from vacnet.config.site import PipeSource
 from vacnet.fetch.fetcher import FetchedFile

@@ -10,7 +10,8 @@ import pytest
 from tests.unit.machines.toy_engine import ToyEngine, ToyRuntime
 from tools.waiting import eventually
 from vacnet.agent.events import Event, MachineEnded, Notify, StartMachine, Ticket
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.spec import HostIdentity, Template

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from tests.unit.machines.samples import HOST, spec
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.machines.directory import prepare
 from vacnet.machines.driver import MetadataClient
 from vacnet.machines.metadata_pages import SiteMetadata

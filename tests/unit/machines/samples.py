@@ -6,7 +6,8 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.machines.spec import HostIdentity, Spec
 
 HOST = HostIdentity(

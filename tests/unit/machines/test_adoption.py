@@ -160,7 +160,7 @@ async def test_after_a_reboot_machines_of_an_engine_that_stays_away_give_their_r
 
 
 async def test_a_remote_machine_outlives_a_reboot_even_if_its_engine_stays_away(harness, monkeypatch):
-    monkeypatch.setattr("tests.unit.machines.toy_engine.ToyRuntime.remote", True)
+    monkeypatch.setattr(ToyRuntime, "traits", replace(ToyRuntime.traits, is_remote=True))
     async with harness.running() as manager:
         machine_id = await harness.started(manager)
     harness.engine.away = "no route"

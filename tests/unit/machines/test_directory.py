@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.unit.machines.samples import HOST, killed_before_renaming, spec
-from vacnet.config.model import Model, Proof
+from vacnet.config.engines import Model
+from vacnet.config.model import Proof
 from vacnet.disk import write_atomically
 from vacnet.machines import directory
 from vacnet.machines.directory import features, modified_ns, read_message

@@ -3,7 +3,7 @@
 from tests import wording
 from tests.unit.machines.toy_engine import ToyEngine, ToyRuntime
 from tools.waiting import eventually
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.machines.reconcile import BOOT_SECONDS, ENGINE_GONE
 from vacnet.outcomes import Message
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests.unit.machines.harness import PROCESS
 from tests.unit.record.record_samples import accounting_rows
 from tools.waiting import eventually
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.lifecycle import GRACE_SECONDS
 from vacnet.outcomes import Kind

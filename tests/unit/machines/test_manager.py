@@ -13,7 +13,8 @@ from tests.unit.machines.harness import PROCESS
 from tests.unit.machines.toy_engine import ToyObject, ToyRuntime
 from tools.waiting import eventually
 from vacnet.agent.events import MachineNotMade
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.machines import directory, reconcile
 from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.lifecycle import GRACE_SECONDS

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from tests import wording
 from tests.unit.machines.metadata_samples import MAC, SITE, USER_DATA, resident
 from tests.unit.machines.samples import HOST, spec
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.config.network import Network
 from vacnet.machines.directory import write_deadline
 from vacnet.machines.driver import MetadataClient

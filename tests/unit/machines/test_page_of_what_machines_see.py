@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from tests.unit.machines.metadata_samples import SITE, resident
 from tests.unit.machines.samples import HOST, spec
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.drivers.process.prepare import environment
 from vacnet.machines import uploads
 from vacnet.machines.directory import features

@@ -6,7 +6,7 @@ import pytest
 
 from tests import wording
 from tests.unit.machines.samples import HOST, spec
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.machines import directory, selinux
 
 

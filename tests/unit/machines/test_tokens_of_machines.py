@@ -12,7 +12,7 @@ from tests.unit.machines.metadata_samples import HOST, resident
 from tests.unit.machines.samples import killed_before_renaming
 from tests.unit.machines.toy_engine import ToyRuntime
 from tools.waiting import eventually
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.machines import directory
 from vacnet.machines.directory import prepare, remove_credentials, write_token
 from vacnet.machines.driver import UnavailableError

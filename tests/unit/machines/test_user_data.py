@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.unit.machines.samples import HOST, spec
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.machines import user_data
 from vacnet.machines.directory import features
 from vacnet.machines.driver import NoProgramError, StartFailedError

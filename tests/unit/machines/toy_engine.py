@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from vacnet.config.model import Model
+from vacnet.config.engines import PROCESS
 from vacnet.machines.driver import MachineStatus, NameTakenError, StartFailedError, UnavailableError, Usage
 from vacnet.problems import Problem
 
@@ -77,10 +77,8 @@ class ToyEngine:
 class ToyRuntime:
     """The Runtime protocol on a toy engine."""
 
-    name = "toy"
-    models = frozenset({Model.PROCESS})
+    traits = replace(PROCESS, name="toy")
     leftovers = frozenset()
-    remote = False
     undeleted = frozenset()
 
     def __init__(self, engine):

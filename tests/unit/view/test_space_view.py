@@ -25,7 +25,8 @@ from vacnet.agent.members import members_of
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.decide.target_status import status_of
 from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.constants import CONFLICT_SECONDS

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.mounts import parse_mount
 from vacnet.drivers.process.access import may_use
 from vacnet.drivers.process.prepare import choose_user
@@ -25,7 +25,7 @@ _SKIP = "--skip-serve-logs"
 def check_task_logs(target: Target, launch: Launch) -> Iterator[Problem]:
     """Yield what loses the logs, or keeps tasks from writing them. This reads files, and so may block."""
     folder = _folder_on_host(target, launch)
-    if folder and target.machine_model is Model.PROCESS and not _may_write(target, folder):
+    if folder and not target.traits.has_image and not _may_write(target, folder):
         text = "the workers' user may not write to Airflow's log directory, so tasks cannot run"
         yield Problem("queue.airflow-logs-unwritable", text, "make process_user the owner of that directory")
     if launch.variables.get(_REMOTE, "").lower() in {"true", "t", "1"}:
@@ -46,7 +46,7 @@ def _folder_on_host(target: Target, launch: Launch) -> Path | None:
     """Return where the logs are kept, if they are. Airflow's image has its own `AIRFLOW_HOME`."""
     home = launch.variables.get("AIRFLOW_HOME") or ("/opt/airflow" if target.root_image else "~/airflow")
     folder = Path(launch.variables.get(_FOLDER) or f"{home}/logs")
-    if target.machine_model is Model.PROCESS and target.sandbox == "none":
+    if target.traits.uses_sandbox and target.sandbox == "none":
         return folder if folder.is_absolute() else None
     around = (one for one in map(parse_mount, target.mounts) if folder.is_relative_to(one.inside))
     mount = max(around, key=lambda one: len(one.inside), default=None)

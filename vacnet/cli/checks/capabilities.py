@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from pathlib import Path
 
 from vacnet.config.model import Target
@@ -10,6 +11,7 @@ from vacnet.config.sections import ProcessSettings
 from vacnet.config.site import Settings
 from vacnet.drivers.process import prepare
 from vacnet.machines.driver import UnavailableError
+from vacnet.paths import exists
 from vacnet.problems import Problem
 
 _found: dict[ProcessSettings, tuple[Settings, prepare.Capabilities | Problem]] = {}
@@ -32,3 +34,23 @@ def capabilities_for(settings: Settings, target: Target) -> prepare.Capabilities
     """Return None if there is a problem, which other checks report with the setting that is wrong."""
     found = capabilities_or_problem(settings, target)
     return None if isinstance(found, Problem) else found
+
+
+def is_other_users_factory(settings: Settings) -> bool:
+    """Whether the factory runs as another user, whose permissions cannot be tried from here."""
+    state = Path(settings.state_directory)
+    try:
+        return exists(state) and state.stat().st_uid != os.geteuid()
+    except PermissionError:
+        return True
+
+
+def check_user(name: str, *, is_own: bool = False) -> Problem | None:
+    """Return why machines cannot run as a user; `is_own` if a target names that user itself."""
+    try:
+        prepare.find_user(name)
+        if is_own:
+            prepare.check_own_user(name)
+    except UnavailableError as error:
+        return error.problem
+    return None

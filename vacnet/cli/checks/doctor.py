@@ -22,7 +22,6 @@ from vacnet.cli.output import client_for, print_table
 from vacnet.command_errors import CommandError
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.key_file import is_encrypting
-from vacnet.config.model import Model
 from vacnet.config.site import Settings
 from vacnet.console import health as console_health
 from vacnet.console.doctor import Diagnosis, doctor_view, good, warning
@@ -82,7 +81,8 @@ def diagnose(
     options: FactoryOptions, on_step: Callable[[str], None] = lambda _step: None
 ) -> Iterator[Finding]:
     """Run all checks and yield their findings; `on_step` is called with the name of each step."""
-    from vacnet.cli.checks import host, ipv6, project, services  # late: they import the drivers
+    from vacnet.cli.checks import host, project, services  # late: they import the drivers
+    from vacnet.cli.checks.engines.libvirt_ipv6 import diagnose_ipv6
     from vacnet.cli.checks.settings import host_problems
 
     loaded = load_config(options.config)
@@ -93,13 +93,13 @@ def diagnose(
         return
     on_step("checking the host")
     yield from host.check_host(host.InspectedHost(settings))
-    if settings.openstack.cloud:
+    if settings.in_cloud:
         on_step("checking the cloud")
         yield from project.check_project(settings, _factories_in_space(settings, options))
     else:
         yield from host.check_processes(settings)
         yield from services.diagnose_services(settings)
-        yield from ipv6.diagnose_ipv6(settings, _models(settings, options))
+        yield from diagnose_ipv6(settings, _models(settings, options))
     on_step("checking the factory")
     yield from check_factory(settings, options)
     if loaded.settings is not None:
@@ -134,7 +134,7 @@ def _factories_in_space(settings: Settings, options: FactoryOptions) -> set[str]
 def _check_settings(loaded: LoadedConfig, on_host: Sequence[FileProblem]) -> Iterator[Finding]:
     # Ports and the key file's mode have their own checks.
     skipped = {"space.listen", "space.key_file"} if loaded.keys else {"space.listen"}
-    if loaded.draft and any(target.machine_model is Model.PROCESS for target in loaded.draft.targets):
+    if loaded.draft and any(target.traits.uses_sandbox for target in loaded.draft.targets):
         skipped.add("runtimes.process.sandbox")  # `check_processes` reports it
     on_host = [one for one in on_host if not one.code.startswith("private-")]  # see `diagnose_services`
     problems = (*loaded.problems, *(problem for problem in on_host if problem.key not in skipped))

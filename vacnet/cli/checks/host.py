@@ -11,7 +11,6 @@ import ctypes
 import os
 import resource
 import shutil
-import stat
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,10 +18,9 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.api.status import Status
-from vacnet.cli.checks.capabilities import capabilities_or_problem
-from vacnet.cli.checks.isolation import is_other_users_factory
+from vacnet.cli.checks.capabilities import capabilities_or_problem, is_other_users_factory
+from vacnet.cli.checks.engines.libvirt import diagnose_kvm
 from vacnet.cli.checks.shutdown import check_shutdown
-from vacnet.config.model import Model
 from vacnet.config.sections import AUTO
 from vacnet.config.site import Settings
 from vacnet.config.text import format_size
@@ -30,17 +28,13 @@ from vacnet.console.doctor import bad, good, warning
 from vacnet.console.health import Finding
 from vacnet.drivers.host import (
     CVMFS,
-    KVM,
     MOUNTINFO,
-    QEMU,
     find_mount,
     find_repository_problems,
     find_tree_problem,
-    inspect_kvm,
     is_low_on_inodes,
     parse_mounts,
 )
-from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.process import prepare
 from vacnet.factory.systemd import ask_systemctl
 from vacnet.factory.udp import ENLARGE_BUFFER, Endpoint
@@ -84,7 +78,7 @@ def check_host(host: InspectedHost) -> Iterator[Finding]:
     )
     for_machines = {_check_kvm, _check_memory, _check_selinux, _check_cgroups, _check_cvmfs}
     for check in checks:
-        if not (host.settings.openstack.cloud and check in for_machines):
+        if not (host.settings.in_cloud and check in for_machines):
             yield from check(host)
 
 
@@ -118,28 +112,13 @@ def _check_limits(host: InspectedHost) -> Iterator[Finding]:
 def _may_use_engines(host: InspectedHost) -> bool:
     """Return whether anything but processes may run here. A pipe may bring any kind of machine."""
     settings = host.settings
-    models = {one.machine_model for one in host.settings.targets}
-    has_only_processes = models == {Model.PROCESS} and not settings.pipes
-    return not (settings.openstack.cloud or has_only_processes)
+    have_images = {target.traits.has_image for target in settings.targets}
+    has_only_processes = have_images == {False} and not settings.pipes
+    return not (settings.in_cloud or has_only_processes)
 
 
 def _check_kvm(host: InspectedHost) -> Iterator[Finding]:
-    if not any(target.machine_model in LibvirtDriver.models for target in host.settings.targets):
-        return
-    found = inspect_kvm(None, frozenset(), "", host.root)
-    wanted = host.settings.libvirt.domain_type
-    if problem := found.missing_kvm:
-        effect = "cannot start" if wanted == KVM else "are emulated, which is slow"
-        if wanted != QEMU:
-            text = f"KVM is not available ({problem.text}), so virtual machines {effect}"
-            yield Finding(Status.WARNING, "host", replace(problem, text=text))
-    elif not (host.root / "dev/kvm").stat().st_mode & (stat.S_IRGRP | stat.S_IWGRP):
-        yield bad(
-            "host.kvm-root-only",
-            "only root can use /dev/kvm, so libvirt probes QEMU again each time a machine starts, which "
-            "takes a minute",
-            "run `chgrp kvm /dev/kvm; chmod 660 /dev/kvm`, and add a udev rule that does so at each boot",
-        )
+    return diagnose_kvm(host.settings, host.root)
 
 
 STATUS_FIELD = 5
@@ -224,7 +203,7 @@ def _check_disk(host: InspectedHost) -> Iterator[Finding]:
     if kind in {"tmpfs", "ramfs"}:
         text = f"{state} is in memory, so accounting, events and drains are lost on reboot"
         yield bad("disk.in-memory", text, move)
-    if "noexec" in options and not host.settings.openstack.cloud:
+    if "noexec" in options and not host.settings.in_cloud:
         text = f"{state} is mounted with noexec, so processes and containers cannot run their user_data"
         yield bad("disk.noexec", text, move)
     free = shutil.disk_usage(existing).free
@@ -299,7 +278,7 @@ def _check_unit(host: InspectedHost) -> Iterator[Finding]:
             "cgroups = no` in apptainer.conf",
         )
         return
-    is_project = bool(host.settings.openstack.cloud)
+    is_project = host.settings.in_cloud
     name = "vacnet-cloud" if is_project and Path(host.settings.state_directory).name != "vacnet" else "vacnet"
     systemctl, unit = _find_unit(name)
     if (state := unit.get("LoadState", "")) != "loaded":
@@ -396,7 +375,7 @@ def _check_cvmfs(host: InspectedHost) -> Iterator[Finding]:
 
 def check_processes(settings: Settings) -> Iterator[Finding]:
     """Yield how process machines are isolated and limited on this host, if any target needs them."""
-    targets = [target for target in settings.targets if target.machine_model is Model.PROCESS]
+    targets = [target for target in settings.targets if target.traits.uses_sandbox]
     if not targets:
         return
     state = Path(settings.state_directory)

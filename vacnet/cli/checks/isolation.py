@@ -5,53 +5,31 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Iterator
-from contextlib import closing
-from pathlib import Path
 
-from vacnet.cli.checks.capabilities import capabilities_or_problem
+from vacnet.cli.checks.capabilities import capabilities_or_problem, is_other_users_factory
+from vacnet.cli.checks.engines.table import checks_for
+from vacnet.cli.checks.mounts import ENGINE_SOCKETS
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.pipe import possible_targets
 from vacnet.config.sections import DockerSettings
 from vacnet.config.site import Settings
-from vacnet.drivers.base import RefusalError
-from vacnet.drivers.docker.client import DockerClient
-from vacnet.drivers.docker.pull import image_reference
-from vacnet.drivers.docker.start import remaps_users, user_number
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import TURNED_OFF, missing_sandbox
 from vacnet.host.checks import at_setting
-from vacnet.machines.driver import UnavailableError
-from vacnet.paths import exists
 from vacnet.problems import Problem, with_effect
-
-ENGINE_SOCKETS = ("/run/docker.sock", "/run/podman/podman.sock", "/run/containerd/containerd.sock")
-"""Where engines usually listen. A machine can use them even if the factory does not."""
-
-
-def _targets_of_model(settings: Settings, model: Model) -> list[Target]:
-    """Return the site's targets of a model, and those that its pipes could bring."""
-    return [one for one in (*settings.targets, *possible_targets(settings)) if one.machine_model is model]
-
-
-def is_other_users_factory(settings: Settings) -> bool:
-    """Whether the factory runs as another user, whose permissions cannot be tried from here."""
-    state = Path(settings.state_directory)
-    try:
-        return exists(state) and state.stat().st_uid != os.geteuid()
-    except PermissionError:
-        return True
 
 
 def check_isolation(settings: Settings) -> Iterator[FileProblem]:
     """Yield each gap once, at the setting that causes it."""
-    processes = reversed(_targets_of_model(settings, Model.PROCESS))
-    first_of_kind = {target.process_settings(settings.process): target for target in processes}
+    targets = (*settings.targets, *possible_targets(settings))
+    sandboxed = (target for target in reversed(targets) if target.traits.uses_sandbox)
+    first_of_kind = {target.process_settings(settings.process): target for target in sandboxed}
     found = [problem for target in first_of_kind.values() for problem in _check_process(settings, target)]
     found += [
-        _at_option(settings, target, "allow_containers", _ROOT_OF_HOST)
-        for target in _targets_of_model(settings, Model.DOCKER)
-        if target.allow_containers and asyncio.run(_may_be_hosts_root(settings.docker, target))
+        _at_option(settings, target, "allow_containers", problem)
+        for target in targets
+        if target.allow_containers and (problem := checks_for(target).nested_containers(settings, target))
     ]
     yield from {(problem.key, problem.text): problem for problem in found}.values()
 
@@ -98,29 +76,3 @@ def _open_sockets(docker: DockerSettings, found: prepare.Capabilities) -> Iterat
                 "unless you trust their jobs with this host, remove the user from the socket's group, or "
                 "run the workers as another user",
             )
-
-
-_ROOT_OF_HOST = Problem(
-    "containers.root-of-host",
-    "a Docker container that runs as root or becomes root can write to this host's /proc/sys, and so take "
-    "over the host",
-    'unless you trust its jobs with this host, set machine_model = "apptainer", or set container_user to a '
-    "user other than root and leave allow_new_privileges off",
-)
-
-
-async def _may_be_hosts_root(docker: DockerSettings, target: Target) -> bool:
-    """Whether a target's containers may run as this host's root. If that cannot be found out, they may."""
-    with closing(DockerClient(docker.socket)) as client:
-        try:
-            options = await client.ask(lambda api: api.info().get("SecurityOptions") or ())
-            if "name=rootless" in options or await client.ask(remaps_users):
-                return False
-            if target.allow_new_privileges or not (target.root_image or target.container_user):
-                return True
-            if target.container_user:
-                return user_number({}, target.container_user) == 0
-            image = await client.ask(lambda api: api.image(image_reference(target.root_image)))
-        except (UnavailableError, RefusalError):
-            return True
-    return user_number(image or {}) == 0

@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from vacnet.cli.checks.isolation import ENGINE_SOCKETS
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.mounts import parse_mount
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import HangSafeReader
@@ -16,6 +15,8 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import machine_paths
 from vacnet.problems import Problem, with_effect
 
+ENGINE_SOCKETS = ("/run/docker.sock", "/run/podman/podman.sock", "/run/containerd/containerd.sock")
+"""Where engines usually listen. A machine can use them even if the factory does not."""
 _SOCKETS = (*ENGINE_SOCKETS, "/run/libvirt/libvirt-sock")
 
 
@@ -26,7 +27,7 @@ async def check_mounts(
     place = f"{target.name}'s mounts"
     try:
         await check_host_mounts(target, files)
-        if target.machine_model is Model.PROCESS:
+        if target.traits.uses_sandbox:
             await files.run(
                 place, lambda: sandbox.check_mounts(target, host.no_sandbox_reason if host else "")
             )
@@ -41,7 +42,7 @@ async def check_mounts(
 def _check_duplicates(target: Target) -> None:
     """Check that no two mounts have the same path in a machine: engines refuse that, or hide one of them."""
     points = [*(parse_mount(mount).inside for mount in target.mounts), *target.tmp_binds]
-    if target.machine_model in (Model.DOCKER, Model.APPTAINER):
+    if target.traits.has_container_image:
         points += ["/user_data", *machine_paths(target.machine_model, Path("/")).values()]
     if duplicate := next((point for point in points if points.count(point) > 1), ""):
         text = f"two directories would be mounted at {duplicate}"

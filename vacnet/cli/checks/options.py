@@ -17,7 +17,7 @@ _BUILT_IN = Target(name="")
 
 def check_options(settings: Settings, targets: Iterable[Target]) -> Iterator[FileProblem]:
     """Warn only of a target's own section, because `[defaults]` serves targets of all kinds."""
-    in_cloud = bool(settings.openstack.cloud)
+    in_cloud = settings.in_cloud
     for target in targets:
         if in_cloud and why_unfit(target, settings.openstack):  # reported with the project
             continue

@@ -5,15 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from vacnet.config.model import Model, Target
+from vacnet.cli.checks.engines.table import checks_for
+from vacnet.config.model import Target
 from vacnet.config.show import SECRET_NAME
 from vacnet.config.variables import read_assignments, references
-from vacnet.drivers.apptainer.driver import can_set
-from vacnet.drivers.apptainer.image_config import read_image_config
-from vacnet.drivers.apptainer.images import pulled_file, remote_image
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.process.prepare import Capabilities
-from vacnet.fetch.user_data import local_path
 from vacnet.host.checks import check_open_secret
 from vacnet.machines.environment import Launch, load_file, read_launch
 from vacnet.passwords import has_password, without_password
@@ -47,26 +44,8 @@ async def check_program(
 def _check(target: Target, launch: Launch, host: Capabilities | None, state: Path) -> Iterator[Found]:
     if host:
         host.view_of(target).find_command(launch)
-    if target.machine_model is Model.APPTAINER:
-        yield from _check_apptainer(target, launch, state)
+    yield from checks_for(target).launch(target, launch, state)
     yield from _check_secrets(target, launch)
-
-
-def _check_apptainer(target: Target, launch: Launch, state: Path) -> Iterator[Found]:
-    if names := [name for name in launch.variables if not can_set(name)]:
-        text = f"Apptainer cannot set {', '.join(names)}"
-        yield (
-            "machine_model",
-            Problem("apptainer.cannot-set", text, "remove those variables, or use Docker or Podman"),
-        )
-    if not (target.runs_as_is and target.root_image):
-        return
-    remote = remote_image(target)
-    image = pulled_file(state / "apptainer", remote) if remote else local_path(target, target.root_image)
-    if (user := read_image_config(image).user) and not target.process_user:
-        text = f"the image has USER {user!r}, but Apptainer runs it as process_user"
-        remedy = "set process_user in this target to accept that, or use Docker or Podman"
-        yield "root_image", Problem("apptainer.no-user", text, remedy)
 
 
 def _check_secrets(target: Target, launch: Launch) -> Iterator[Found]:

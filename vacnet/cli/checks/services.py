@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from vacnet.api.status import Status
-from vacnet.cli.checks.capabilities import capabilities_for
-from vacnet.cli.checks.isolation import is_other_users_factory
+from vacnet.cli.checks.capabilities import capabilities_for, is_other_users_factory
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.model import Target
 from vacnet.config.pipe import possible_targets

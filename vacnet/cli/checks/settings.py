@@ -15,11 +15,12 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from vacnet.accounting.spool import check_benchmark
-from vacnet.cli.checks.capabilities import capabilities_for
+from vacnet.cli.checks.capabilities import capabilities_for, check_user
 from vacnet.cli.checks.commands import check_commands
+from vacnet.cli.checks.engines.libvirt_ipv6 import check_ipv6
+from vacnet.cli.checks.engines.table import check_engines
 from vacnet.cli.checks.environment_files import check_environment_file
 from vacnet.cli.checks.gpus import check_gpus
-from vacnet.cli.checks.ipv6 import check_ipv6
 from vacnet.cli.checks.isolation import check_isolation
 from vacnet.cli.checks.mounts import check_mounts
 from vacnet.cli.checks.old_wrappers import check_old_wrapper
@@ -34,20 +35,14 @@ from vacnet.cli.checks.services import check_services
 from vacnet.cli.checks.shares import check_shares
 from vacnet.cli.remote import resolve_peer
 from vacnet.config.file_problems import FileProblem, Place
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.reader import SECRET_FORMS
 from vacnet.config.show import SECRET_NAME
 from vacnet.config.site import PipeSource, Settings
 from vacnet.config.text import is_loopback, parse_address, parse_ip
-from vacnet.drivers.apptainer.driver import find_program
 from vacnet.drivers.base import HangSafeReader
-from vacnet.drivers.docker import driver as docker_driver
-from vacnet.drivers.docker.named_objects import find_missing_objects
-from vacnet.drivers.docker.pull import find_missing_images
 from vacnet.drivers.libvirt import disks
-from vacnet.drivers.libvirt import driver as libvirt_driver
-from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.openstack.images import PROJECT_IMAGE
 from vacnet.drivers.process import prepare
 from vacnet.fetch import http, image_checks
@@ -67,7 +62,7 @@ from vacnet.machines import user_data
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import has_launch
 from vacnet.machines.metadata_pages import SITE_BYTES_MAX
-from vacnet.machines.spec import OWN_USER_MODELS, BadNameError, machine_name, split_node_name
+from vacnet.machines.spec import BadNameError, machine_name, split_node_name
 from vacnet.problems import Problem, with_effect
 from vacnet.quantities import plural
 from vacnet.view.reasons import why_too_large
@@ -78,7 +73,7 @@ T = TypeVar("T")
 def host_problems(loaded: LoadedConfig) -> tuple[FileProblem, ...]:
     """Return what would prevent a start on this host, then what else it lacks in the order of the files."""
     obstacles = startup_obstacles(loaded.settings) if loaded.settings else ()
-    checks = _CHECKS + (_PROJECT_CHECKS if loaded.draft and loaded.draft.openstack.cloud else _HOST_CHECKS)
+    checks = _CHECKS + (_PROJECT_CHECKS if loaded.draft and loaded.draft.in_cloud else _HOST_CHECKS)
     missing = [problem for check in checks for problem in check(loaded.draft)] if loaded.draft else []
     missing += _open_settings(loaded)
     if loaded.settings:  # in a draft, an option may only seem useless because another one is invalid
@@ -90,19 +85,15 @@ def host_problems(loaded: LoadedConfig) -> tuple[FileProblem, ...]:
 
 def start_problems(settings: Settings) -> Iterator[FileProblem]:
     """Yield what this host lacks to start machines of the targets. No queue is asked."""
-    engines = (_check_mounts, _check_programs, _check_apptainer, _check_docker, _check_libvirt)
+    engines = (_check_mounts, _check_programs, check_engines)
     on_host = (_process_users, _check_targets, check_services, *engines)
-    for check in (_user_data, _check_images, *(_PROJECT_CHECKS if settings.openstack.cloud else on_host)):
+    for check in (_user_data, _check_images, *(_PROJECT_CHECKS if settings.in_cloud else on_host)):
         yield from check(settings)
     yield from _check_credentials(settings.targets)
     yield from _check_commands(settings.targets)
 
 
 _NO_START = "this target's machines will not start here"
-
-
-def _targets_with(settings: Settings, *models: Model) -> list[Target]:
-    return [target for target in settings.targets if target.machine_model in models]
 
 
 def _gather(checks: Iterable[Awaitable[T]]) -> list[T]:
@@ -169,23 +160,13 @@ def _check_accounting(settings: Settings) -> Iterator[FileProblem]:
 
 
 def _process_users(settings: Settings) -> Iterator[FileProblem]:
-    targets = _targets_with(settings, *OWN_USER_MODELS)
+    targets = [target for target in settings.targets if target.traits.runs_as_process_user]
     name = settings.process.process_user
-    if name and not all(target.process_user for target in targets) and (problem := _check_user(name)):
+    if name and not all(target.process_user for target in targets) and (problem := check_user(name)):
         yield at_setting(settings, "runtimes.process.process_user", problem)
     for target in targets:
-        if target.process_user and (problem := _check_user(target.process_user, is_own=True)):
+        if target.process_user and (problem := check_user(target.process_user, is_own=True)):
             yield at_target(target, "process_user", with_effect(problem, _NO_START))
-
-
-def _check_user(name: str, *, is_own: bool = False) -> Problem | None:
-    try:
-        prepare.find_user(name)
-        if is_own:
-            prepare.check_own_user(name)
-    except UnavailableError as error:
-        return error.problem
-    return None
 
 
 # --- who can change the settings --------------------------------------------------------------------
@@ -307,7 +288,7 @@ def _check_credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
 
 
 def _offers_to_processes(settings: Settings, targets: list[Target]) -> dict[str, prepare.Capabilities | None]:
-    processes = (target for target in targets if target.machine_model is Model.PROCESS)
+    processes = (target for target in targets if target.traits.uses_sandbox)
     return {target.name: capabilities_for(settings, target) for target in processes}
 
 
@@ -376,49 +357,16 @@ def _check_user_data(settings: Settings, target: Target, option: str, name: str)
         return None
     if user_data.executes_user_data(target):
         return user_data.why_no_program(name, start) or check_old_wrapper(local_path(target, name), body)
-    if target.machine_model in (Model.VM, Model.VM_RAW):
+    if target.traits.runs_cloud_init:
         return user_data.why_ignored_by_cloud_init(name, start)
     return None
 
 
-# --- engines and images -----------------------------------------------------------------------------
-
-
-def _check_docker(settings: Settings) -> Iterator[FileProblem]:
-    if not (targets := _targets_with(settings, Model.DOCKER)):
-        return
-    if problem := asyncio.run(docker_driver.find_engine_problem(settings.docker)):
-        yield at_setting(settings, "runtimes.docker.socket", problem, targets[0].places.get("machine_model"))
-        return
-    images = sorted({target.root_image for target in targets if target.root_image})
-    missing = asyncio.run(find_missing_images(settings.docker, images))
-    for target in targets:
-        if target.root_image in missing:
-            yield at_target(target, "root_image", missing[target.root_image])
-        for option, problem in asyncio.run(find_missing_objects(settings.docker, target)):
-            yield at_target(target, option, problem)
-
-
-def _check_apptainer(settings: Settings) -> Iterator[FileProblem]:
-    targets = reversed(_targets_with(settings, Model.APPTAINER))
-    first_by_user = {target.process_settings(settings.process).process_user: target for target in targets}
-    for name, target in first_by_user.items():
-        if name and _check_user(name):  # reported with the user
-            continue
-        try:
-            asyncio.run(find_program(prepare.choose_user(name)))
-        except UnavailableError as error:
-            yield at_target(target, "machine_model", error.problem)
-
-
-def _check_libvirt(settings: Settings) -> Iterator[FileProblem]:
-    targets = _targets_with(settings, *LibvirtDriver.models)
-    if targets and (problem := asyncio.run(libvirt_driver.find_engine_problem(settings.libvirt))):
-        yield at_setting(settings, "runtimes.libvirt.uri", problem, targets[0].places.get("machine_model"))
+# --- images -----------------------------------------------------------------------------------------
 
 
 def _check_images(settings: Settings) -> Iterator[FileProblem]:
-    for target in _targets_with(settings, *LibvirtDriver.models):
+    for target in (one for one in settings.targets if one.traits.has_disk_image):
         if problem := _check_image(target, settings):
             yield at_target(target, "root_image", problem)
         if target.image_signing_dn and (problem := image_checks.check_cryptography("image_signing_dn")):
@@ -428,7 +376,7 @@ def _check_images(settings: Settings) -> Iterator[FileProblem]:
 def _check_image(target: Target, settings: Settings) -> Problem | None:
     """Return what is wrong with an image file, or with an image address that is not secure."""
     name = target.root_image
-    is_project = bool(settings.openstack.cloud)
+    is_project = settings.in_cloud
     if name.startswith(("docker://", PROJECT_IMAGE) if is_project else "docker://"):  # checked elsewhere
         return None
     if name and is_local(name):
@@ -489,9 +437,7 @@ _HOST_CHECKS: _Checks = (
     check_services,
     _check_mounts,
     _check_programs,
-    _check_apptainer,
-    _check_docker,
-    _check_libvirt,
+    check_engines,
     check_ipv6,
 )
 """For a factory whose machines run on this host."""

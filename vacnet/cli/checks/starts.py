@@ -2,22 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
-import shutil
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from vacnet.cli.checks.capabilities import capabilities_or_problem
+from vacnet.cli.checks.engines.table import checks_for
 from vacnet.cli.checks.settings import start_problems
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.site import Settings
-from vacnet.drivers.apptainer.driver import PROGRAMS
-from vacnet.drivers.apptainer.images import pulled_file, remote_image
-from vacnet.drivers.apptainer.registry import why_not_pullable
 from vacnet.drivers.docker.pull import WITHDRAWN
-from vacnet.paths import is_file
 from vacnet.problems import Problem
 from vacnet.site.push.far.messages import TargetStart
 
@@ -72,23 +66,11 @@ def check_start(settings: Settings, target: Target) -> TargetStart:
 def _find_problems(settings: Settings, target: Target) -> list[Problem]:
     alone = replace(settings, targets=(replace(target, epilog_command=""),), pipes=())
     problems: list[Problem] = list(start_problems(alone))
-    if not settings.openstack.cloud and (problem := _check_engine(alone, target)):
+    if not settings.in_cloud and (problem := checks_for(target).first_start(alone, target)):
         problems.append(problem)
     if os.geteuid():  # in this user's own name space, root's files seem to be a stranger's
         problems = [problem for problem in problems if problem.code != "program.open"]
     return list({one.text: Problem(one.code, one.text, one.remedy) for one in problems}.values())
-
-
-def _check_engine(settings: Settings, target: Target) -> Problem | None:
-    if target.machine_model is Model.PROCESS:
-        offer = capabilities_or_problem(settings, target)
-        return offer if isinstance(offer, Problem) else None
-    image = remote_image(target) if target.machine_model is Model.APPTAINER else ""
-    program = next(filter(None, map(shutil.which, PROGRAMS)), None)
-    copy = pulled_file(Path(settings.state_directory, "apptainer"), image)
-    if program and image.startswith("docker://") and not is_file(copy):
-        return asyncio.run(why_not_pullable(settings.apptainer, image, program))
-    return None
 
 
 def _is_factorys_user(settings: Settings) -> bool:

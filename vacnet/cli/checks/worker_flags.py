@@ -10,7 +10,7 @@ from pathlib import Path
 from vacnet.cli.checks.airflow_logs import check_task_logs
 from vacnet.config.libraries.library import AIRFLOW, NO_LIBRARY, Setup
 from vacnet.config.libraries.recognise import commands_of, find_workers
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.config.queue import Queue
 from vacnet.drivers.host import host_mounts
 from vacnet.machines.environment import SYSTEM_PATH, Launch
@@ -34,7 +34,7 @@ def check_flags(target: Target, queue: Queue, launch: Launch) -> Iterator[Proble
 def _setup(target: Target, queue: Queue, filled: Queue, launch: Launch) -> Setup:
     found = find_workers(commands_of(target, launch.variables))
     workers = tuple(worker for kind, worker in found if kind is queue.kind and not worker.is_guess)
-    is_process = target.machine_model is Model.PROCESS
+    is_process = not target.traits.has_image
     package = queue.library.python_package
     is_one_each = target.jobs_per_processor in {0, 1}
     return Setup(

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
+from vacnet.config.engines import Model
 from vacnet.config.file_problems import FileProblem, Place
-from vacnet.config.model import Model
 from vacnet.config.options import ENTRY_PREFIXES, HOST_SETTINGS, OPTIONS, PIPE_SECTION, SECTIONS, SITE_CHECKS
 from vacnet.config.patterns import TARGET_NAME
 from vacnet.config.reader import INVALID_NAME, SHOWN_MAX, read_section, unknown_name

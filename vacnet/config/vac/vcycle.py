@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from vacnet.config.engines import Model
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.model import Model
 from vacnet.config.options import HOST_SETTINGS, OPTIONS, PIPE_SECTION, SITE_CHECKS
 from vacnet.config.show import toml_text
 from vacnet.config.toml import SourceFile

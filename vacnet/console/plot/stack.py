@@ -9,12 +9,13 @@ from typing import Literal
 import msgspec
 
 from vacnet.api.timeline import Point, Timeline
+from vacnet.config.engines import TRAITS_OF_KIND
 from vacnet.console import model
 from vacnet.console.plot.colours import Palette
 
 By = Literal["target", "kind"]
 
-KINDS = {"VM": "virtual machines", "DC": "docker", "SC": "apptainer", "PR": "processes"}
+KINDS = {code: traits.kind.legend for code, traits in TRAITS_OF_KIND.items()}
 OTHERS = "others"
 NOT_OFFERED = "drained/blocked"
 IN_RESERVE = "in reserve"

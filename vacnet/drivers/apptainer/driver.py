@@ -23,7 +23,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import APPTAINER, Model
+from vacnet.config.model import Target
 from vacnet.config.sections import ApptainerSettings, ProcessSettings
 from vacnet.config.site import Settings
 from vacnet.drivers.apptainer.checks import HOME, container_launch
@@ -82,8 +83,8 @@ _NO_SQUASHFUSE = (
 class ApptainerDriver(ProcessDriver):
     """Runs machines as containers of Apptainer."""
 
-    name = "apptainer"
-    models = frozenset({Model.APPTAINER})
+    traits = APPTAINER
+    images: ApptainerImages
     _check_launch = staticmethod(container_launch)
 
     def __init__(
@@ -99,7 +100,7 @@ class ApptainerDriver(ProcessDriver):
         `find_file` returns the image file that a target names.
         """
         super().__init__(process, state_directory, factory)
-        self.images = ApptainerImages(state_directory / "apptainer", settings, find_file)
+        self.images = ApptainerImages(state_directory / "apptainer", settings, find_file, self._program_for)
         self._program = ""
 
     def use(self, settings: Settings) -> None:
@@ -139,17 +140,9 @@ class ApptainerDriver(ProcessDriver):
             return ImageConfig()
         return await self._files.run(str(image), lambda: read_image_config(image))
 
-    def is_pulling(self, target: Target) -> bool:
-        return self.images.is_pulling(target)
-
-    async def pull_again(self, target: Target) -> None:
-        """Pull a target's image if this host has it; raise UnavailableError if that fails."""
-
-        async def program() -> str:
-            await self._capabilities_for(target)
-            return self._program
-
-        await self.images.pull_again(target, program)
+    async def _program_for(self, target: Target) -> str:
+        await self._capabilities_for(target)
+        return self._program
 
     def _describe(self, folder: EngineFolder) -> MachineStatus:
         found = super()._describe(folder)
@@ -231,7 +224,7 @@ def build_command(
     gpu_arguments = [GPU_OPTIONS[gpus.maker]] if gpus else []
     variables |= gpus.variables(spec.gpus) if gpus else {}  # Apptainer passes on the files of all GPUs
     return Command(
-        engine=ApptainerDriver.name,
+        engine=APPTAINER.name,
         arguments=[
             program,
             *("--quiet", "exec", "--userns", "--containall", "--cleanenv", "--hostname", spec.host_name),

@@ -76,17 +76,24 @@ def pulled_file(directory: Path, image: str) -> Path:
 
 
 FindFile = Callable[[Target, str], Path]
+FindProgram = Callable[[Target], Awaitable[str]]
 
 log = structlog.get_logger(__name__)
 
 
 class ApptainerImages:
-    """Finds and pulls the images of a factory's containers. Implements `drivers.image_store.ImageStore`."""
+    """Finds and pulls the images of a factory's containers. Implements `DriverImages`."""
 
-    def __init__(self, directory: Path, settings: ApptainerSettings, find_file: FindFile) -> None:
-        """Keep pulled images in `directory`. `find_file` returns the image file that a target names."""
+    def __init__(
+        self, directory: Path, settings: ApptainerSettings, find_file: FindFile, find_program: FindProgram
+    ) -> None:
+        """Keep pulled images in `directory`.
+
+        `find_file` returns the image file that a target names, and `find_program` the program that pulls it.
+        """
         self.settings = settings
         self._find_file = find_file
+        self._find_program = find_program
         self._directory = directory
         self._pulls = Tasks[str, None](_log_failure)
         self._removing = asyncio.Lock()
@@ -121,19 +128,22 @@ class ApptainerImages:
             raise UnavailableError(PULLING, text) from None
         return path
 
-    def is_pulling(self, target: Target) -> bool:
+    def is_fetching(self, target: Target) -> bool:
         return remote_image(target) in self._pulls.running
 
-    async def pull_again(self, target: Target, find_program: Callable[[], Awaitable[str]]) -> None:
+    async def fetch_again(self, target: Target) -> None:
         """Pull an image that this host has, however long that takes; raise UnavailableError if it fails."""
         image = remote_image(target)
         if earlier := self._pulls.running.get(image):  # it may bring an older version
             await asyncio.wait([earlier])
         path = pulled_file(self._directory, image)
         if image and not is_digest(image) and await asyncio.to_thread(is_file, path):
-            program = await find_program()
+            program = await self._find_program(target)
             await refuse_local_image(target, look_up=True)
             await self._pulls.run(image, lambda: self._pull(image, path, program))
+
+    async def identify(self, _target: Target, /) -> bytes:
+        return b""
 
     async def _pull(self, image: str, path: Path, program: str) -> None:
         began = time.monotonic()

@@ -25,7 +25,8 @@ from typing import Any
 
 import msgspec
 
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.mounts import parse_mount
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import payload_variables

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 import structlog
 
-from vacnet.config.model import Model
+from vacnet.config.engines import DOCKER
 from vacnet.config.sections import DockerSettings
 from vacnet.config.site import Settings
 from vacnet.drivers.base import RefusalError
@@ -34,6 +34,7 @@ from vacnet.drivers.docker.client import (
     DockerTimeouts,
 )
 from vacnet.drivers.docker.create import ONE_SIGNAL_LABEL, TMP_BINDS
+from vacnet.drivers.docker.images import DockerImages
 from vacnet.drivers.docker.leaving import ContainerLeaving, read_signalled, write_signalled
 from vacnet.drivers.docker.log_driver import FILES
 from vacnet.drivers.docker.logs import ConsoleLogs, CopyError
@@ -56,7 +57,14 @@ from vacnet.drivers.file_copies import COPIES
 from vacnet.drivers.host import CVMFS
 from vacnet.drivers.process.leaving import POLL_SECONDS, signal_number
 from vacnet.machines import directory
-from vacnet.machines.driver import CheckResult, MachineStatus, ProcessTree, UnavailableError, Usage
+from vacnet.machines.driver import (
+    CheckResult,
+    DriverImages,
+    MachineStatus,
+    ProcessTree,
+    UnavailableError,
+    Usage,
+)
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem
 from vacnet.throttle import Throttle
@@ -92,8 +100,7 @@ log = structlog.get_logger(__name__)
 class DockerDriver(EngineDriver[Container]):
     """Runs machines as containers."""
 
-    name = "docker"
-    models = frozenset({Model.DOCKER})
+    traits = DOCKER
     engine = "the engine"
     objects = "containers"
     remedies = START_REMEDIES
@@ -128,6 +135,10 @@ class DockerDriver(EngineDriver[Container]):
         """Containers to which we have sent a signal."""
         self._throttle = Throttle()
         self._described = False
+
+    @property
+    def images(self) -> DriverImages:
+        return DockerImages(self.pulls)
 
     def use(self, settings: Settings) -> None:
         """Use new settings for containers that start later. The engine stays the same."""

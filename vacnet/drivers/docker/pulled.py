@@ -58,7 +58,7 @@ class _Image(msgspec.Struct, frozen=True):
 
 
 class PulledImages:
-    """The images that a factory has pulled into an engine. Implements `drivers.image_store.ImageStore`."""
+    """The images that a factory has pulled into an engine."""
 
     def __init__(self, client: DockerClient, factory: str) -> None:
         self._client = client

@@ -33,7 +33,7 @@ from types import MappingProxyType
 
 import msgspec
 
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.machines.driver import DiskImage, ImageFormat, UnavailableError
 from vacnet.machines.spec import CONSOLE, Spec
 from vacnet.problems import Problem
@@ -52,20 +52,19 @@ FILES = (ROOT_DISK, EMPTY_DISK, SCRATCH_DISK, SEED_DISK)
 
 
 class DiskLayout(msgspec.Struct, frozen=True):
-    """Which disks the machines of a model have."""
+    """How the machines of a model get their root disk."""
 
     from_cd: bool = False
     """True if the image is a CD-ROM and the root disk is empty."""
     grows: bool = False
     """True if the root disk is enlarged to the machine's disk size. Otherwise it is as large as the image."""
-    scratch: bool = False
 
 
 LAYOUTS: Mapping[Model, DiskLayout] = MappingProxyType(
     {
         Model.CERNVM3: DiskLayout(from_cd=True),
         Model.CERNVM4: DiskLayout(from_cd=True),
-        Model.VM_RAW: DiskLayout(scratch=True),
+        Model.VM_RAW: DiskLayout(),
         Model.VM: DiskLayout(grows=True),
     }
 )
@@ -133,7 +132,7 @@ def machine_disks(spec: Spec, image: DiskImage, image_bytes: int, seed: bytes = 
             base=image,
         )
         disks = [root]
-        if layout.scratch and wanted:
+        if target.traits.has_scratch_disk and wanted:
             path = home / SCRATCH_DISK
             device = target.scratch_device
             disks.append(Disk(path=path, format="raw", device=device, size_bytes=wanted))

@@ -24,6 +24,7 @@ from pathlib import Path
 import structlog
 from msgspec.structs import replace
 
+from vacnet.config.engines import LIBVIRT
 from vacnet.config.sections import LibvirtSettings
 from vacnet.config.site import Settings
 from vacnet.disk import write_atomically
@@ -47,7 +48,14 @@ from vacnet.drivers.libvirt.screen import take_picture
 from vacnet.drivers.libvirt.start import DomainStarter, MetadataClients
 from vacnet.drivers.libvirt.status import SESSION_LOGS, SYSTEM_LOGS, Domain, DomainEvidence, DomainList, State
 from vacnet.drivers.process import processes
-from vacnet.machines.driver import Images, MachineStatus, MetadataService, UnavailableError, Usage
+from vacnet.machines.driver import (
+    DriverImages,
+    Images,
+    MachineStatus,
+    MetadataService,
+    UnavailableError,
+    Usage,
+)
 from vacnet.machines.lifecycle import FIRST_REQUEST_SECONDS
 from vacnet.machines.spec import CONSOLE, NEVER_ASKED, SCREEN, Spec
 from vacnet.paths import exists
@@ -86,8 +94,7 @@ def is_system_libvirt(settings: LibvirtSettings) -> bool:
 class LibvirtDriver(EngineDriver[Domain]):
     """Runs machines as domains."""
 
-    name = "libvirt"
-    models = frozenset(disks.LAYOUTS)
+    traits = LIBVIRT
     engine = "libvirt"
     objects = "domains"
     remedies = START_REMEDIES
@@ -128,6 +135,10 @@ class LibvirtDriver(EngineDriver[Domain]):
         self._measured_at = -math.inf
         self._host: Virtualization | None = None
         """The host's virtualisation, as last logged."""
+
+    @property
+    def images(self) -> DriverImages:
+        return self._images
 
     def use(self, settings: Settings) -> None:
         """Use new settings for domains that are defined later. The libvirt stays the same."""

@@ -16,7 +16,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Proof, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Proof, Target
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.apptainer.driver import build_command
 from vacnet.drivers.docker.create import (

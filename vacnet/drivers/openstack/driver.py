@@ -22,7 +22,8 @@ import structlog
 from msgspec.structs import replace
 
 from vacnet.config.contradictions import PROGRAM_OPTIONS
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import OPENSTACK, Model
+from vacnet.config.model import Target
 from vacnet.config.network import Network
 from vacnet.config.sections import MIB, DockerSettings, OpenStackSettings
 from vacnet.config.site import Settings
@@ -31,7 +32,14 @@ from vacnet.drivers.engine import PAUSED, EngineDriver
 from vacnet.drivers.openstack.cloud import Cloud, LostAnswerError
 from vacnet.drivers.openstack.container import reports_age, with_container_end
 from vacnet.drivers.openstack.flavors import Needs
-from vacnet.drivers.openstack.images import FRESH_SECONDS, PROJECT_IMAGE, Image, NamedImages, check_unpinned
+from vacnet.drivers.openstack.images import (
+    FRESH_SECONDS,
+    PROJECT_IMAGE,
+    CloudImages,
+    Image,
+    NamedImages,
+    check_unpinned,
+)
 from vacnet.drivers.openstack.launch import launch_script, needs_launch
 from vacnet.drivers.openstack.ledger import Ledger
 from vacnet.drivers.openstack.listing import ServerList
@@ -54,7 +62,14 @@ from vacnet.drivers.openstack.shortages import Choice
 from vacnet.drivers.openstack.sweep import Sweeper
 from vacnet.drivers.openstack.uploads import Uploads
 from vacnet.machines import directory, server_pages
-from vacnet.machines.driver import Images, MachineStatus, MetadataService, UnavailableError, WayBack
+from vacnet.machines.driver import (
+    DriverImages,
+    Images,
+    MachineStatus,
+    MetadataService,
+    UnavailableError,
+    WayBack,
+)
 from vacnet.machines.server_pages import Asked
 from vacnet.machines.spec import CONSOLE, JOBOUTPUTS, NEVER_ASKED, Spec
 from vacnet.problems import Problem
@@ -80,9 +95,7 @@ class _Created(msgspec.Struct):
 class OpenStackDriver(EngineDriver[Server]):
     """The driver of one project."""
 
-    name = "openstack"
-    models = frozenset(Model) - {Model.PROCESS}
-    remote = True
+    traits = OPENSTACK
     engine = "OpenStack"
     objects = "servers"
     remedies = REMEDIES
@@ -110,7 +123,7 @@ class OpenStackDriver(EngineDriver[Server]):
         """`factory` and `space` are the names in the labels of the servers."""
         super().__init__(state_directory, address=settings.cloud, leftovers=leftovers)
         self._needed.set()  # even if the state directory is new: servers cost money
-        home = state_directory / self.name / quote(settings.cloud, safe="")
+        home = state_directory / self.traits.name / quote(settings.cloud, safe="")
         self._ledger = Ledger(home)
         self.cloud = Cloud(settings, lambda: self._ledger.scope)
         self.project = Project(self.cloud, settings)
@@ -132,6 +145,10 @@ class OpenStackDriver(EngineDriver[Server]):
         """The machines that were asked to leave before they had a container."""
         self._warnings = Throttle()
 
+    @property
+    def images(self) -> DriverImages:
+        return CloudImages(self._images, self._named)
+
     def use(self, settings: Settings) -> None:
         self.project.use(settings.openstack)
         self._docker = settings.docker
@@ -151,10 +168,6 @@ class OpenStackDriver(EngineDriver[Server]):
             given_up=sum(map(self._ledger.is_discarded, building)),
             refused_images=tuple(refused.values()),
         )
-
-    def forget_images(self) -> None:
-        """Ask the cloud again which image has a name."""
-        self._named.doubt()
 
     async def close(self) -> None:
         await super().close()
@@ -464,7 +477,7 @@ def why_unfit(target: Target, settings: OpenStackSettings) -> Problem | None:
         return Problem(
             "openstack.no-way-back", text, "remove network, or run the target only on other factories"
         )
-    if target.machine_model is not Model.DOCKER and (needs_launch(target) or target.stop_signal):
+    if not target.traits.runs_program_in_cloud and (needs_launch(target) or target.stop_signal):
         used = (option for option in (*PROGRAM_OPTIONS, "idle_seconds") if getattr(target, option))
         what = ", ".join(used) or "an image's own command"
         remedy = "set machine_model to docker, or run the target only on other factories"

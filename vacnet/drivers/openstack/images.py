@@ -16,9 +16,10 @@ from vacnet.config.model import Target
 from vacnet.config.sections import GIB
 from vacnet.config.site import PipeSource
 from vacnet.disk import write_atomically
+from vacnet.drivers.images import NoImages
 from vacnet.drivers.openstack.cloud import Cloud, is_id
 from vacnet.drivers.openstack.login import IMAGE
-from vacnet.machines.driver import UnavailableError
+from vacnet.machines.driver import Images, UnavailableError
 from vacnet.problems import Problem
 from vacnet.tasks import Tasks
 
@@ -195,3 +196,18 @@ class NamedImages:
 def _save(path: Path, content: bytes) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     write_atomically(path, content, 0o600)
+
+
+class CloudImages(NoImages):
+    """Implements `machines.driver.DriverImages`. This host keeps a copy of an image only to upload it."""
+
+    def __init__(self, downloaded: Images, named: NamedImages) -> None:
+        self._downloaded = downloaded
+        self._named = named
+
+    def is_fetching(self, target: Target) -> bool:
+        return self._downloaded.is_fetching(target)
+
+    async def fetch_again(self, target: Target) -> None:
+        await self._downloaded.fetch_again(target)
+        self._named.doubt()

@@ -14,7 +14,8 @@ import zipfile
 from functools import cache
 from pathlib import Path
 
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.drivers.base import payload_variables
 from vacnet.drivers.docker.create import USER_DATA_INSIDE, entrypoint_words
 from vacnet.machines.driver import UnavailableError

@@ -7,7 +7,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from vacnet.config.model import KIND_OF_MODEL, Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.network import Network
 from vacnet.config.sections import GIB, DockerSettings, OpenStackSettings
 from vacnet.drivers.openstack.cloud import VERSION, Cloud, is_id
@@ -59,7 +60,7 @@ async def find_network(cloud: Cloud, name: str, setting: str) -> str:
 
 def is_container(target: Target) -> bool:
     """Whether a target's machines are containers, each inside a server that boots `container_image`."""
-    return KIND_OF_MODEL[target.machine_model] != "VM"
+    return not target.traits.has_disk_image
 
 
 def make_user_data(spec: Spec, way_back: WayBack, docker: DockerSettings) -> str:

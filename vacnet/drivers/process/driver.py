@@ -21,11 +21,13 @@ from typing import TypeVar
 import structlog
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import PROCESS
+from vacnet.config.model import Target
 from vacnet.config.sections import ProcessSettings
 from vacnet.config.site import Settings
 from vacnet.drivers.base import FACTORY_LABEL, FailureLog, HangSafeReader, Locks, file_error, launch_of
 from vacnet.drivers.host import check_host_mounts
+from vacnet.drivers.images import NoImages
 from vacnet.drivers.process import (
     checks,
     limits,
@@ -45,6 +47,7 @@ from vacnet.drivers.process.prepare import Capabilities, Command
 from vacnet.drivers.process.site_files import keep_files
 from vacnet.machines.driver import (
     CheckResult,
+    DriverImages,
     MachineStatus,
     ProcessTree,
     StartFailedError,
@@ -73,10 +76,10 @@ log = structlog.get_logger(__name__)
 class ProcessDriver:
     """Runs machines as process trees of this host."""
 
-    name = "process"
-    models = frozenset({Model.PROCESS})
+    traits = PROCESS
+    images: DriverImages = NoImages()
+    address = ""
     leftovers: frozenset[str] = frozenset()
-    remote = False
     undeleted: frozenset[str] = frozenset()
     guard_seconds = 30.0
     """How often to check the disk usage of machines, and their memory if no cgroup limits it."""
@@ -100,7 +103,7 @@ class ProcessDriver:
         self._searched = False
         self._files = HangSafeReader()
         self._locks = Locks()
-        self._failures = FailureLog(self.name)
+        self._failures = FailureLog(self.traits.name)
         self._tasks = Tasks[str, None]()
 
     # --- what this host offers ----------------------------------------------------------------
@@ -347,7 +350,7 @@ class ProcessDriver:
     def _is_ours(self, plan: Plan) -> bool:
         """Return True if a machine belongs to this factory and this driver."""
         factory = plan["labels"].get(FACTORY_LABEL)
-        return (factory, plan.get("engine", ProcessDriver.name)) == (self._factory, self.name)
+        return (factory, plan.get("engine", PROCESS.name)) == (self._factory, self.traits.name)
 
     def events(self) -> AsyncIterator[str]:
         """Yield the id of each machine when its supervisor has ended."""

@@ -22,7 +22,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import ProcessSettings
 from vacnet.disk import write_atomically
 from vacnet.drivers.base import HangSafeReader, payload_variables

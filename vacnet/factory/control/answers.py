@@ -52,7 +52,7 @@ from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
 from vacnet.factory.accounting_export import accounting_owner
 from vacnet.factory.control.console_log import Selection, console_pieces, without_screen_codes
-from vacnet.factory.control.machine_logs import MachineLogs, output_stream
+from vacnet.factory.control.machine_logs import WITH_CONSOLE, MachineLogs, output_stream
 from vacnet.factory.control.orders import owning_factory, unknown_machine
 from vacnet.factory.control.screens import MachineScreens
 from vacnet.factory.health.conditions import DROPPED_SECONDS, conditions
@@ -343,7 +343,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             )
         yield b""
         pieces = console_pieces(log, wanted, follow=follow, ended=ended)
-        async with aclosing(without_screen_codes(pieces) if row.kind == "VM" else pieces) as found:
+        async with aclosing(without_screen_codes(pieces) if row.kind in WITH_CONSOLE else pieces) as found:
             async for piece in found:
                 yield piece
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from vacnet.api.output import Output
+from vacnet.config.engines import TRAITS_OF_KIND
 from vacnet.factory.control.console_log import POLL_SECONDS, LogReader, Place, Selection, remove_screen_codes
 from vacnet.machines.directory import modified_ns
 from vacnet.machines.spec import CONSOLE
@@ -22,6 +23,8 @@ BATCH_PIECES = 1000
 """A thread reads this much at a time, counting a log without new output as one piece."""
 END_MARGIN_SECONDS = 3600
 """The end of a machine that was lost is only estimated, so its log may be newer."""
+WITH_CONSOLE = frozenset(code for code, traits in TRAITS_OF_KIND.items() if traits.has_own_kernel)
+"""The kinds of machines whose output has the codes that firmware and kernels send to a screen."""
 DELETED = b"[vacnet: this machine's log has been deleted]\n"
 
 Batch = list[tuple[NamedMachine, bytes]]
@@ -102,7 +105,7 @@ class MachineLogs:
                 log, start if isinstance(start, Place) else start.start_in(log)
             )
         for lines in self._readers[machine].new(wait_for_line_end=not is_complete, in_lines=True):
-            yield remove_screen_codes(lines) if machine.kind == "VM" else lines
+            yield remove_screen_codes(lines) if machine.kind in WITH_CONSOLE else lines
 
 
 def _ran_within(machine: NamedMachine, start: Selection | Place) -> bool:

@@ -11,7 +11,7 @@ from pathlib import Path
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import WakeOrdered
 from vacnet.api.rules import Rule
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Target
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.host import check_host_mounts
 from vacnet.drivers.process.program import MachineView
@@ -72,7 +72,7 @@ def _check_launch(target: Target) -> None:
     launch = read_launch(target)
     # With a variable in it, a path may be different for each machine.
     is_fixed = not any("$" in path for path in (*target.command_line[:1], target.working_directory))
-    if target.machine_model is Model.PROCESS and is_fixed:
+    if not target.traits.has_image and is_fixed:
         MachineView(target, user=None, state_directory=Path(), sandboxed=False).find_command(launch)
 
 

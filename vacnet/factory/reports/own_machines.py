@@ -7,7 +7,6 @@ import time
 from collections import defaultdict
 from collections.abc import Iterable
 
-from vacnet.config.model import Model
 from vacnet.drivers.process import processes
 from vacnet.factory.host import boot_seconds
 from vacnet.machines.machine import Machine
@@ -37,7 +36,7 @@ class OwnMachines:
             for name in _names(machine.spec):
                 self._by_name[name].append(machine)
         self._by_supervisor = {
-            one.reference: one for one in newest_first if one.spec.target.machine_model is Model.PROCESS
+            one.reference: one for one in newest_first if one.spec.target.traits.uses_sandbox
         }
         self._by_pid = {pid: one for pid, one in self._by_pid.items() if one.spec.uuid in self._machines}
         host = socket.gethostname().lower()

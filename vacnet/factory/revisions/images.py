@@ -82,7 +82,7 @@ class Images(msgspec.Struct):
     async def _restart(self, target: Target, attempt: _Attempt) -> None:
         """The revision changes only afterwards, so that no worker leaves for one with the same image."""
         try:
-            await self.drivers.fetch_again(target)
+            await self.drivers.images_of(target).fetch_again(target)
             await self.sources.fetch_again(target)
         except (ProblemError, OSError) as error:
             problem = (
@@ -100,7 +100,8 @@ class Images(msgspec.Struct):
         manager = self.revisions.manager
         manager.awaiting_image.intersection_update(self.revisions.targets)
         for name in list(manager.awaiting_image):
-            if not self.drivers.is_fetching(self.revisions.definition(name)):
+            target = self.revisions.definition(name)
+            if not self.drivers.images_of(target).is_fetching(target):
                 manager.awaiting_image.discard(name)
                 self.feed(WakeOrdered(name))
 
@@ -110,7 +111,7 @@ class Images(msgspec.Struct):
             for target in self.revisions.definitions():
                 found[target.name] = self.digests.get(target.name, b"")
                 with suppress(UnavailableError):  # reported as the condition `engine`
-                    found[target.name] = await self.drivers.identify_image(target)
+                    found[target.name] = await self.drivers.images_of(target).identify(target)
             if (digests := {name: digest for name, digest in found.items() if digest}) != self.digests:
                 self.digests = digests
                 self.changed()

@@ -83,11 +83,11 @@ class OldImages(msgspec.Struct):
         if (text := msgspec.json.encode(self._histories).decode()) != self._saved:
             self.record.save_text(RECORD_KEY, text)
             self._saved = text
-        for engine in self._engines & self.drivers.image_stores.keys():
+        for engine in self._engines & self.drivers.images.keys():
             keys = {key for where, key in self._needed() if where == engine}
             try:
                 with suppress(UnavailableError):  # reported as the condition `engine`
-                    await self.drivers.image_stores[engine].keep_only(keys)
+                    await self.drivers.images[engine].keep_only(keys)
             except (RefusalError, OSError) as error:
                 if self._throttle.is_due(engine, str(error)):
                     log.warning("image.not-removed", engine=engine, why=str(error))
@@ -105,7 +105,7 @@ class OldImages(msgspec.Struct):
 
     async def _may_be_here(self, engine: str, key: str) -> bool:
         try:
-            return engine in self.drivers.image_stores and await self.drivers.image_stores[engine].has(key)
+            return engine in self.drivers.images and await self.drivers.images[engine].has(key)
         except (UnavailableError, RefusalError, OSError):
             return True
 

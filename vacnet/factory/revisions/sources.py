@@ -10,13 +10,12 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.config.digest import changed_fields, content_digest
-from vacnet.config.model import PROXY_OPTION, Model, Target
+from vacnet.config.model import PROXY_OPTION, Target
 from vacnet.config.site import Settings
 from vacnet.drivers.file_copies import named_paths
 from vacnet.fetch.user_data import is_local
 from vacnet.fetch.x509_proxy import signer_paths
 from vacnet.machines.environment import possible_files
-from vacnet.machines.spec import OWN_USER_MODELS
 
 OPTIONS = frozenset(
     {
@@ -69,7 +68,7 @@ class Sources(msgspec.Struct, frozen=True):
 
 def in_force(target: Target, settings: Settings) -> Target:
     """Return a target with what this host's settings add to it for its machines."""
-    if target.machine_model in OWN_USER_MODELS:
+    if target.traits.runs_as_process_user:
         process = target.process_settings(settings.process)
         target = replace(target, process_user=process.process_user, sandbox=process.sandbox)
     options = {**settings.user_data_options, **target.user_data_options} if target.user_data else {}
@@ -127,6 +126,4 @@ def _path(target: Target, name: str) -> str:
 def _local_image(target: Target) -> str:
     image = target.root_image
     is_file = image.startswith(("/", "file://")) or ":" not in image
-    return (
-        _path(target, image) if is_file and target.machine_model not in {Model.DOCKER, Model.PROCESS} else ""
-    )
+    return _path(target, image) if is_file and target.traits.image_may_be_file else ""

@@ -16,6 +16,7 @@ from types import MappingProxyType
 import msgspec
 
 from vacnet.api.space import MachineState, SpaceView, TargetState
+from vacnet.config.engines import TRAITS_OF_KIND
 from vacnet.config.model import Target
 from vacnet.config.site import Settings
 from vacnet.outcomes import CODE_CLASSES, Blame, Kind
@@ -115,8 +116,7 @@ def _header(status: Status) -> Message:
 
 # --- machines -------------------------------------------------------------------------------------------
 
-_MODELS: Mapping[str, str] = MappingProxyType({"VM": "vm-raw", "DC": "docker", "SC": "singularity"})
-"""Vac's names for the kinds of machines. It has none for processes, and shows `??` for them."""
+_VAC_NAMES = {code: traits.kind.vac_name for code, traits in TRAITS_OF_KIND.items()}
 
 
 def _machine_messages(status: Status) -> list[Message]:
@@ -132,7 +132,7 @@ def _machine_message(status: Status, machine: MachineState) -> Message:
     return {
         "machine": machine.name,
         "state": "Starting" if started is None else "Running",
-        "machine_model": _MODELS.get(machine.kind, "process"),
+        "machine_model": _VAC_NAMES.get(machine.kind, "process"),
         "uuid": machine.uuid,
         "created_time": int(machine.created),
         "started_time": started,

@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 from tests.unit.drivers.spec_samples import sample_spec
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import JOBOUTPUTS, SPEC, USER_DATA, encode_spec
 

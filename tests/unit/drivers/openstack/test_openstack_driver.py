@@ -10,7 +10,8 @@ from tests import wording
 from tests.support.toy_cloud import LOST
 from tests.unit.drivers.openstack.samples import VM, list_until, machine, refusal
 from tools.waiting import eventually
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.network import Network
 from vacnet.config.sections import GIB
 from vacnet.drivers.openstack.cloud import without_secrets

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from tests.builders import make_settings
-from vacnet.config.model import Model
+from vacnet.config.engines import Model
 from vacnet.factory.drivers import Drivers
 from vacnet.factory.settings import for_agent
 from vacnet.fetch.fetcher import Fetcher
@@ -24,7 +24,7 @@ async def drivers_of(toml, state):
 async def test_the_factory_of_a_project_uses_no_engine_of_its_host(tmp_path):
     drivers = await drivers_of(PROJECT, tmp_path)
     assert drivers.all == (drivers.cloud,)
-    assert drivers.by_model() == dict.fromkeys(Model, drivers.cloud)
+    assert drivers.by_model == dict.fromkeys(Model, drivers.cloud)
 
 
 async def test_servers_of_a_cloud_that_was_removed_from_the_settings_are_still_looked_after(tmp_path):
@@ -32,9 +32,9 @@ async def test_servers_of_a_cloud_that_was_removed_from_the_settings_are_still_l
     home.mkdir(parents=True)
     (home / "openstack.address").write_text("before")
     drivers = await drivers_of("", tmp_path)
-    (earlier,) = (driver for driver in drivers.all if driver.name == "openstack")
+    (earlier,) = (driver for driver in drivers.all if driver.traits.name == "openstack")
     assert (earlier.cloud.name, earlier.leftovers) == ("before", {"100_t_00"})
-    assert earlier not in drivers.by_model().values()
+    assert earlier not in drivers.by_model.values()
 
 
 def test_the_agent_of_a_project_gets_its_offer_and_no_limits_of_the_host():

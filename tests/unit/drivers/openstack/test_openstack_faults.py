@@ -21,7 +21,8 @@ from tests.unit.machines.harness import Harness, ToyClock, open_record
 from tools.space.space import free_ports
 from tools.waiting import eventually
 from vacnet.agent.events import MachineEnded, MachineNotMade
-from vacnet.config.model import Model, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Target
 from vacnet.config.sections import MetadataSettings, OpenStackSettings
 from vacnet.drivers.openstack.driver import OpenStackDriver
 from vacnet.factory.metadata_server import MetadataServer

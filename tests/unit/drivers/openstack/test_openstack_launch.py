@@ -12,7 +12,8 @@ from tests.integration.faults.interrupted_removal import remove_until_deleted
 from tests.unit.drivers.openstack.samples import finish, machine, refusal
 from tests.unit.machines.samples import killed_before_renaming
 from tools.space.space import CHECKOUT
-from vacnet.config.model import Model, Proof, Target
+from vacnet.config.engines import Model
+from vacnet.config.model import Proof, Target
 from vacnet.drivers.openstack.launch import PACKED
 from vacnet.machines import directory
 from vacnet.machines.server_pages import LAUNCH, offer_launch, remove_launch

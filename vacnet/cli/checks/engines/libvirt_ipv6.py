@@ -7,11 +7,12 @@ import subprocess
 from collections.abc import Collection, Iterator
 from ipaddress import IPv6Address
 
+from vacnet.config.engines import LIBVIRT
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.site import Settings
 from vacnet.console.doctor import warning
 from vacnet.console.health import Finding
-from vacnet.drivers.libvirt.driver import LibvirtDriver, is_system_libvirt
+from vacnet.drivers.libvirt.driver import is_system_libvirt
 from vacnet.drivers.libvirt.ipv6_host import find_missing_route, find_obstacle, host_addresses
 from vacnet.host.checks import at_setting
 from vacnet.problems import with_effect
@@ -33,7 +34,7 @@ def check_ipv6(settings: Settings) -> Iterator[FileProblem]:
 
 def diagnose_ipv6(settings: Settings, models: Collection[str]) -> Iterator[Finding]:
     """Yield what a site should know if the `models` of its targets include virtual machines."""
-    if LibvirtDriver.models.isdisjoint(models):
+    if LIBVIRT.models.isdisjoint(models):
         return
     if settings.libvirt.ipv6:
         yield from _check_firewall()
