@@ -81,7 +81,9 @@ class Redis(Broker):
 
 
 class RabbitMq(Broker):
-    def __init__(self, site: Site, *, has_management=False, host="127.0.0.1") -> None:
+    def __init__(
+        self, site: Site, *, has_management=False, host="127.0.0.1", **more_settings: object
+    ) -> None:
         super().__init__(site)
         web, names, nodes = self._more_ports
         self.url = f"amqp://shop:{PASSWORD}@{host}:{self.port}"
@@ -93,6 +95,7 @@ class RabbitMq(Broker):
             "ssl_options.keyfile": self.key,
             "default_user": "shop",
             "default_pass": PASSWORD,
+            **more_settings,
         } | ({"management.tcp.ip": "127.0.0.1", "management.tcp.port": web} if has_management else {})
         (self.directory / "rabbitmq.conf").write_text("".join(f"{k} = {v}\n" for k, v in settings.items()))
         (self.directory / "plugins").write_text("[rabbitmq_management]." if has_management else "[].")

@@ -109,6 +109,12 @@ async def redis(start_redis):
 
 
 @pytest.fixture
+def quick_retries(monkeypatch):
+    """Let a client find out at once that a Redis is back."""
+    monkeypatch.setattr("vacnet.brokers.redis_pipeline.RETRY_SECONDS", 0.002)
+
+
+@pytest.fixture
 def start_sentinel(start_redis):
     """Return a function that starts a Sentinel for a master."""
 

@@ -1,9 +1,13 @@
 """Polls a queue as a factory does."""
 
+import asyncio
+
 import pytest
+from msgspec.structs import replace
 
 from tools.waiting import eventually
 from vacnet.brokers.counter import QueueCounter
+from vacnet.cli.checks.queues import QueueChecks
 from vacnet.config.model import Target
 from vacnet.config.queue import QUEUE
 from vacnet.machines.driver import UnavailableError
@@ -42,5 +46,21 @@ class Polled:
     async def failure(self):
         return (await self.problem()).code
 
+    async def findings(self, **options):
+        """Return what `config check` says about the queue, for a target with these further options."""
+        found = await QueueChecks(self.ca_file).check(replace(self.target, **options))
+        return [problem for option, problem in found if option == "queue"]
+
     async def announced(self, times=1):
         await eventually(lambda: self.announcements >= times, "the factory is told to poll")
+
+
+def server_at(url, **keys):
+    """Return the parsed address of a Redis."""
+    return QUEUE({"kind": "list", "url": url, "name": "jobs", **keys}).servers()[0]
+
+
+async def settle():
+    """Let the event loop do all that needs no waiting, before a test looks at what has not happened."""
+    for _ in range(20):
+        await asyncio.sleep(0)

@@ -50,7 +50,7 @@ class Redis(StandIn):
         """That of the real server. It is the same in each run, because a Sentinel's replies contain it."""
         super().__init__(recording, self.recorded_port if is_real else None)
         self.rewrites = {}
-        """Parts of replies, and what to send instead, to imitate a server that the tests cannot install."""
+        """Parts of replies, and what to send instead, for what a test cannot make a real Redis say."""
         self._process = self._admin = None
 
     @property
@@ -78,10 +78,13 @@ class Redis(StandIn):
 
         async def change():
             await self._ask_as_admin(("REPLICAOF", "127.0.0.1", master.real_port))
-            while b"connected" not in await self._ask_as_admin(("ROLE",)):  # noqa: ASYNC110 (no event)
-                await asyncio.sleep(0.05)
+            await self._until(("ROLE",), b"connected")
 
         await self.step("a replica in sync", change)
+
+    async def wait_for(self, words, part):
+        """Wait until the reply to a command has this part."""
+        await self.step(as_text(part), lambda: self._until(words, part))
 
     async def read_request(self, reader):
         words = []
@@ -132,6 +135,10 @@ class Redis(StandIn):
 
         await eventually(listens, "Redis listens", 60, poll_seconds=0.01)
         self._admin = await asyncio.open_connection("127.0.0.1", self.real_port)
+
+    async def _until(self, words, part):
+        while part not in await self._ask_as_admin(words):  # noqa: ASYNC110 (no event)
+            await asyncio.sleep(0.05)
 
     async def _ask_as_admin(self, words):
         reader, writer = self._admin

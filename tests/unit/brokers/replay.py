@@ -63,24 +63,27 @@ class Recording:
 
     def read(self):
         """Return the lists of replies by step and request."""
-        replies, step = defaultdict(list), ""
-        for line in _sections(self._path).get(self._name, "").splitlines():
+        assert self._name in _sections(self._path), f"{self._name} is not recorded; {_HINT}"
+        replies = defaultdict(list)
+        step = ""
+        for line in _sections(self._path)[self._name].splitlines():
             if line.startswith("--- "):
-                step = line.removeprefix("--- ")
+                step = line.removeprefix("--- ").rstrip()
             else:
-                request, reply = line.split("\t")
+                request, _, reply = line.partition("\t")
                 replies[step, request].append(_as_bytes(reply))
         return dict(replies)
 
     def write(self, replies):
-        lines, last_step = [], ""
+        lines = []
+        last_step = ""
         for (step, request), all_replies in replies.items():
             if step != last_step:
                 lines.append(f"--- {step}\n")
                 last_step = step
             while len(all_replies) > 1 and all_replies[-1] == all_replies[-2]:
                 all_replies.pop()
-            lines += (f"{request}\t{as_text(reply)}\n" for reply in all_replies)
+            lines += (f"{request}\t{as_text(reply)}".removesuffix("\t") + "\n" for reply in all_replies)
         sections = _sections(self._path) | {self._name: "".join(lines)}
         kept = sorted(name for name in sections if hasattr(self._test.module, re.match(r"\w+", name)[0]))
         self._path.parent.mkdir(exist_ok=True)
@@ -160,7 +163,7 @@ class StandIn:
         async with self._lock:
             if self.real_port:
                 await change()
-            self._steps.append(f"{len(self._steps)}. {what}")
+            self._steps.append(f"{len(self._steps)}. {what}".rstrip())
 
     async def reply(self, number, request, data):
         """Return the reply to a request on this connection; None if there is none."""
@@ -206,12 +209,14 @@ class StandIn:
         """Return whether the connection stays open."""
         request, data = await self.read_request(reader)
         self.requests.append(request)
-        self.held += not self._answers.is_set()
+        is_held = not self._answers.is_set()
+        self.held += is_held
         await self._answers.wait()
         async with self._lock:
             reply = await self.reply(number, request, data)
         if reply is None:
-            self._unrecorded.append(f"{request} (step {self._steps[-1] or 0})")
+            if not (is_held or self.is_in_background(request)):  # these may not have reached the real server
+                self._unrecorded.append(f"{request} (step {self._steps[-1] or 0})")
             return False
         if not writer.is_closing():
             writer.write(reply.removesuffix(CLOSED))

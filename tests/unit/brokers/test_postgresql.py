@@ -14,7 +14,6 @@ from vacnet.brokers.connections import RECONNECT_SECONDS
 from vacnet.brokers.counts import Count
 from vacnet.brokers.postgresql import CONNECTIONS_MAX, PATIENCE_SECONDS
 from vacnet.brokers.postgresql_login import SEARCH_SECONDS
-from vacnet.cli.checks.queues import QueueChecks
 
 JOBS = "SELECT count(*) FROM jobs"
 ENGINES = [pytest.mark.engine("postgresql"), pytest.mark.engine("pgbouncer")]
@@ -53,11 +52,6 @@ async def server(start):
 @pytest.fixture
 def ask(queue):
     return lambda url, query=JOBS: queue(url, "postgresql", query=query)
-
-
-async def findings(polled):
-    """Return what `config check` says."""
-    return [problem for _, problem in await QueueChecks("").check(polled.target)]
 
 
 # --- the query --------------------------------------------------------------------------------------
@@ -146,7 +140,7 @@ async def test_the_limit_on_a_result_holds_for_each_poll_anew(server, ask, monke
     ],
 )
 async def test_the_check_warns_if_row_level_security_may_hide_all_jobs(server, ask, query, codes):
-    assert [one.code for one in await findings(ask(server.url, query))] == codes
+    assert [one.code for one in await ask(server.url, query).findings()] == codes
 
 
 # --- parameters of the address ----------------------------------------------------------------------
@@ -169,7 +163,7 @@ async def test_the_schema_is_also_found_if_the_usual_search_path_is_empty(server
 
 
 async def test_the_check_names_the_parameters_that_are_ignored(server, ask):
-    (problem,) = await findings(ask(f"{server.url}?role=worker&pool_size=5&timezone=UTC"))
+    (problem,) = await ask(f"{server.url}?role=worker&pool_size=5&timezone=UTC").findings()
     assert problem.code == "queue.ignored-parameter"
     check_wording(problem)
 

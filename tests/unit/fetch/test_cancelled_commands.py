@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.unit.fetch.test_queue_commands import command
+from tests.unit.brokers.test_command import command
 from tests.unit.fetch.test_tokens import _has_ended
 from tools.waiting import eventually
 from vacnet.fetch import commands

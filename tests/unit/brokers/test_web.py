@@ -1,4 +1,4 @@
-"""Counting a `queue` over HTTP, and servers that misbehave. Real brokers are in tests/integration/queues."""
+"""Counting a `queue` over HTTP, and servers of any kind that misbehave."""
 
 import asyncio
 import gzip
@@ -10,7 +10,6 @@ import pytest
 from tests import codes, wording
 from tests.unit.fetch.fetch_servers import answer, says, serving
 from vacnet.brokers import web
-from vacnet.brokers.connections import explain
 from vacnet.brokers.counter import QueueCounter
 from vacnet.brokers.counts import JOBS_MAX, Count
 from vacnet.config.model import Target
@@ -109,12 +108,6 @@ async def test_an_unsupported_address_in_a_variable_points_to_work_command(count
     (tmp_path / "shop.env").write_text("BROKER_URL=sqs://key:hunter2@")
     with wording.raises(UnavailableError, "queue.invalid"):
         await count("${BROKER_URL}", "celery")
-
-
-def test_an_error_that_is_its_own_cause_is_explained():
-    error = ConnectionError()
-    error.__cause__ = error
-    assert explain(error).code == "queue.not-understood"
 
 
 async def never_answers(reader, writer):
