@@ -29,6 +29,11 @@ MASTER_MOVED = Problem(
     "the server that the Sentinels have named is no longer the master",
     "see their logs if this persists",
 )
+OUT_OF_MEMORY = Problem(
+    "queue.out-of-memory",
+    "the server has reached its limit of memory, and refuses new jobs and some other commands",
+    "raise its maxmemory, or delete data that are not needed",
+)
 _REFUSALS = {
     "without any password|no password is set": Problem(
         "queue.no-password-needed",
@@ -53,6 +58,7 @@ _REFUSALS = {
     "BusyLoadingError|BUSY |MasterDownError|max number of clients": Problem(
         "queue.busy", "the server is starting or overloaded", "see its log if this persists"
     ),
+    "OutOfMemoryError|Out of memory": OUT_OF_MEMORY,
     "protected mode": Problem(
         "queue.protected",
         "the server is in protected mode and refuses connections from other hosts",

@@ -28,7 +28,15 @@ from vacnet.agent.workers.news import Results
 from vacnet.brokers.connections import RECONNECT_SECONDS, TooLargeError
 from vacnet.brokers.counts import COUNTER_MAX, QueueName
 from vacnet.brokers.libraries.parts import Parts
-from vacnet.brokers.redis_connection import Command, RedisConnection, Run, is_busy, scored
+from vacnet.brokers.redis_connection import (
+    OUT_OF_MEMORY,
+    Command,
+    RedisConnection,
+    Run,
+    is_busy,
+    refusal,
+    scored,
+)
 from vacnet.brokers.redis_layout import READ_MAX, Entries, Jobs, Layout, decode
 from vacnet.brokers.redis_sentinel import make_link
 from vacnet.brokers.redis_summaries import UNREAD_SECONDS, SummaryReader
@@ -436,6 +444,8 @@ async def _listen(subscription: Subscription, queue: Queue, server: Server, ca_f
     except NoPermissionError:
         return _FORBIDDEN
     except ResponseError as error:
+        if refusal(error) is OUT_OF_MEMORY:  # counting goes on, so no poll says this
+            return OUT_OF_MEMORY
         return None if is_busy(error) else _REFUSED
     end = time.monotonic() + LISTEN_SECONDS * await _has_workers(queue, server, ca_file)
     while not messages and time.monotonic() < end:

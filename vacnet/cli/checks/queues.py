@@ -57,7 +57,8 @@ class QueueChecks:
     async def _count(self, target: Target, queue: Queue) -> list[Problem]:
         counter = QueueCounter()
         try:
-            count = await counter.count(target, queue, self._ca_file)
+            # As a factory does before the first worker: it then sends other commands, which may be refused.
+            count = await counter.count(target, queue, self._ca_file, may_share=True)
             if not (failover := counter.failover):
                 return []
             self._counted[target.name] = Counted(target, failover.queue, failover.in_use.server, count)
