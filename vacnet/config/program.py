@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from vacnet.config import values
 from vacnet.config.patterns import SITE_FILE
 from vacnet.config.queue import Queue
+from vacnet.config.text import WHITESPACE
 from vacnet.config.values import Check, RefusedError
 from vacnet.config.variables import NAME, VALUE_MAX
 from vacnet.passwords import without_password
@@ -33,8 +34,12 @@ _TEXT = values.accept(
 
 def _split(line: str) -> list[str]:
     line = str(_TEXT(line)).replace("\\\n", "")
+    reader = shlex.shlex(line, posix=True)
+    reader.whitespace += WHITESPACE  # as in a line that was copied from a web page
+    reader.whitespace_split = True
+    reader.commenters = ""
     try:
-        words = shlex.split(line)
+        words = list(reader)
     except ValueError:
         raise RefusedError(": a quote is not closed") from None
     if found := _OPERATOR.search(_QUOTED.sub("_", line)):

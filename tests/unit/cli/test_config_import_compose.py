@@ -3,12 +3,14 @@
 import json
 import re
 import stat
+import time
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from tests import wording
+from vacnet.config.compose.convert import convert
 from vacnet.config.compose.draft import Draft
 from vacnet.config.compose.project import Project
 from vacnet.config.other_readers import find_differences
@@ -50,6 +52,13 @@ class Importer:
 
     def files(self):
         return {file.name: file.read_bytes() for file in (self.etc / "conf.d").iterdir()}
+
+
+def codes(keys, service="worker"):
+    """Return the codes of the notes on a service."""
+    project = Project("shop", {service: {"image": "shop:1", **keys}})
+    draft = convert(project, service, name="worker", file="file", opens_engine=lambda _: False)
+    return {note.code for note in draft.notes}
 
 
 @pytest.fixture
@@ -238,6 +247,51 @@ def test_without_a_recognisable_queue_the_number_of_workers_is_fixed(imported, c
     assert (target.queue, target.min_machines_running) == (None, 1)
 
 
+OTHER = "redis://other.example.org"
+AIRFLOW_OPTIONS = "AIRFLOW__CELERY_BROKER_TRANSPORT_OPTIONS__"
+
+
+@pytest.mark.parametrize(
+    ("variables", "minimum"),
+    [
+        pytest.param({"CELERY_BROKER_URL": OUTSIDE, "BROKER_URL": OUTSIDE}, 0, id="they agree"),
+        pytest.param({"CELERY_BROKER_READ_URL": OUTSIDE}, 0, id="one for reading"),
+        pytest.param({"CELERY_BROKER_URL": OTHER, "BROKER_URL": OUTSIDE}, 1, id="they disagree"),
+        pytest.param({"CELERY_BROKER_URL": OTHER, "CELERY_BROKER_READ_URL": OUTSIDE}, 1, id="two brokers"),
+        pytest.param({"CELERY_BROKER_URL": OUTSIDE, "SHOP_REDIS_PREFIX": "a"}, 1, id="an unknown prefix"),
+    ],
+)
+def test_the_broker_is_the_one_that_celery_prefers_and_doubt_keeps_the_worker(imported, variables, minimum):
+    target = imported({"command": ["celery", "worker", "-Qa"], "environment": variables})
+    assert target.queue.expanded(read_variables(target)).url == OUTSIDE
+    assert target.min_machines_running == minimum
+
+
+@pytest.mark.parametrize(
+    ("command", "broker", "variable", "key"),
+    [
+        ("rq worker a", "RQ_REDIS_URL", "RQ_KEY_PREFIX", "prefix"),
+        ("celery worker -q a", "AIRFLOW__CELERY__BROKER_URL", f"{AIRFLOW_OPTIONS}GLOBAL_KEYPREFIX", "prefix"),
+        ("celery worker -q a", "AIRFLOW__CELERY__BROKER_URL", f"{AIRFLOW_OPTIONS}SEP", "sep"),
+    ],
+)
+def test_a_variable_that_changes_the_keys_is_carried_over(imported, command, broker, variable, key):
+    target = imported({"command": command.split(), "environment": {broker: OUTSIDE, variable: "shop"}})
+    assert getattr(target.queue.expanded(read_variables(target)), key) == "shop"
+    assert target.min_machines_running == 0
+
+
+def test_a_prefix_that_the_command_sets_makes_the_queue_a_guess(imported):
+    command = ["sh", "-c", "RQ_KEY_PREFIX=shop rq worker a"]
+    assert imported({"command": command, "environment": {"RQ_REDIS_URL": OUTSIDE}}).min_machines_running == 1
+
+
+@pytest.mark.parametrize("variables", [{}, {"RQ_REDIS_URL": OUTSIDE}], ids=["without a queue", "with one"])
+def test_a_fixed_name_of_an_rq_worker_is_listed(imported, variables):
+    imported({"command": ["rq", "worker", "--name", "mailer", "a"], "environment": variables})
+    assert imported.keys("queue.fixed-name") == ["command"]
+
+
 def test_a_service_that_only_shares_the_workers_variables_gets_no_queue(imported):
     imported.write(
         {}, redis=REDIS | {"command": ["triggerer"], "environment": {"CELERY_BROKER_URL": OUTSIDE}}
@@ -264,6 +318,26 @@ def test_a_broker_in_separate_variables_is_put_together(imported):
 def test_a_scheduler_runs_exactly_once_and_waits_for_the_old_one_to_be_stopped(imported, command):
     target = imported({"command": command, "environment": {"CELERY_BROKER_URL": OUTSIDE}})
     assert (target.min_machines_running, target.max_machines_running, target.target_share) == (1, 1, 0)
+
+
+@pytest.mark.parametrize(
+    ("service", "command", "is_scheduler"),
+    [
+        ("scheduler", "app run", True),
+        ("shop_cron", "app run", True),
+        ("micron", "app run", False),
+        ("scheduled", "app run", False),
+        ("with-scheduler", "rq worker -s", False),
+    ],
+)
+def test_a_service_that_shows_no_worker_is_a_scheduler_by_its_name(service, command, is_scheduler):
+    assert ("compose.scheduler" in codes({"command": command.split()}, service)) is is_scheduler
+
+
+@pytest.mark.parametrize(("replicas", "is_warned"), [(1, True), (2, False)])
+def test_a_service_that_never_had_two_copies_is_warned_of_them(imported, replicas, is_warned):
+    imported({"command": ["app", "run"], "scale": replicas})
+    assert any("max_machines_running" in note["remedy"] for note in imported.notes) is is_warned
 
 
 def test_a_service_that_is_turned_off_stays_off(imported):
@@ -402,3 +476,37 @@ def test_a_missing_compose_is_named_with_the_way_around_it(vacnet, tmp_path):
     done = vacnet("config", "import", tmp_path / "compose.yaml", "--service", "a", PATH=str(tmp_path))
     assert done.returncode == Exit.FAILED
     wording.check(done.stderr)
+
+
+@pytest.mark.parametrize(
+    ("variables", "key"),
+    [
+        pytest.param({"A": "é" * 60_000}, "environment.A", id="too long"),
+        pytest.param({f"A{number}": "x" * 90_000 for number in range(6)}, "environment", id="too many"),
+    ],
+)
+def test_variables_that_no_worker_could_get_hold_the_target(imported, variables, key):
+    assert imported({"environment": variables}).target_share == 0
+    assert imported.keys("compose.not-carried") == [key]
+    wording.check([note["text"] for note in imported.notes if note["code"] == "compose.not-carried"])
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(
+    "keys",
+    [
+        pytest.param({"command": ["a" * 90_000]}, id="a long word"),
+        pytest.param({"command": ["sh", "-c", "celery " * 14_000]}, id="a repeated program"),
+        pytest.param({"volumes": [ANONYMOUS | {"target": f"/{at}"} for at in range(3000)]}, id="volumes"),
+    ],
+)
+def test_a_huge_service_takes_little_time(keys):
+    began = time.process_time()
+    codes(keys)
+    assert time.process_time() - began < 2
+
+
+@pytest.mark.parametrize("service", ["", "other", "worker2"])
+def test_the_names_of_services_cannot_control_the_terminal(imported, service):
+    imported.file.write_text(json.dumps({"name": "a", "services": {"worker\x1b": {}}}))
+    assert "worker\\x1b" in imported.run(service=service).stderr

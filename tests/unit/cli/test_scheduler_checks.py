@@ -1,4 +1,4 @@
-"""What `vacnet config check` says about commands that schedule periodic tasks."""
+"""What `vacnet config check` says about commands that schedule periodic tasks, or can run only once."""
 
 import pytest
 
@@ -75,3 +75,14 @@ def test_a_target_that_is_turned_off_is_not_reported():
 def test_config_check_reports_it(check):
     found = check(f"{PROCESS}[targets.shop]\ntarget_share = 1\ncommand = 'env {BEAT}'\n{MINIMUM}")
     assert "scheduler.several" in [one["code"] for one in found]
+
+
+def test_a_fixed_name_of_an_rq_worker_is_reported_even_without_a_queue():
+    (problem,) = problems("rq worker -sn mailer", MINIMUM)
+    assert problem.code == "queue.fixed-name"
+    wording.check([problem])
+
+
+@pytest.mark.parametrize("command", ["rq worker --name ${VACNET_MACHINE_NAME}", "rq worker-pool -n 2"])
+def test_a_name_that_differs_for_each_worker_is_not_reported(command):
+    assert problems(command, MINIMUM) == []

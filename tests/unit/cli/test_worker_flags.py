@@ -16,8 +16,8 @@ ACKS_LATE = {"--prefetch-multiplier", "task_acks_late"}
 REMOTE = {"AIRFLOW__LOGGING__REMOTE_LOGGING": "True"}
 
 
-def check(command, scheme="redis", name="default", kind="celery", **options):
-    queue = QUEUE({"kind": kind, "url": f"{scheme}://broker", "name": name})
+def check(command, scheme="redis", name="default", kind="celery", prefix="", **options):
+    queue = QUEUE({"kind": kind, "url": f"{scheme}://broker", "name": name, "prefix": prefix})
     model = Model.DOCKER if "root_image" in options else Model.PROCESS
     target = Target(name="shop", command=tuple(command.split()), machine_model=model, **options)
     return list(check_flags(target, queue, read_launch(target)))
@@ -117,3 +117,28 @@ def test_the_variable_for_airflows_default_queue_is_compared_with_the_name():
 )
 def test_a_subcommand_of_an_unknown_program_gets_no_advice(command, options):
     assert check(command, **options) == []
+
+
+@pytest.mark.parametrize(
+    ("flags", "name", "codes"),
+    [("-Q one -Q two", "two", []), ("-Q one -Q two", "one", ["queue.other-names"]), ("-Q $$Q", "one", [])],
+)
+def test_the_last_list_of_queues_is_compared_with_the_name(flags, name, codes):
+    found = check(f"celery -A shop {WORKER} --disable-prefetch {flags}", name=name)
+    assert [one.code for one in found] == codes
+
+
+@pytest.mark.parametrize(("flags", "codes"), [("-bs", []), ("-b", ["queue.rq-scheduler"])])
+def test_rqs_scheduler_is_found_among_joined_flags(flags, codes):
+    assert [one.code for one in check(f"rq worker {flags}", kind="rq")] == codes
+
+
+def test_a_prefix_that_only_the_worker_has_is_reported():
+    (problem,) = check("./start.sh", kind="rq", environment={"RQ_KEY_PREFIX": "shop"})
+    assert problem.code == "queue.other-prefix"
+    wording.check(problem)
+
+
+@pytest.mark.parametrize(("value", "prefix"), [("rq", ""), ("shop", "shop"), ("shop", "${RQ_KEY_PREFIX}")])
+def test_the_same_prefix_is_not_reported(value, prefix):
+    assert check("./start.sh", kind="rq", prefix=prefix, environment={"RQ_KEY_PREFIX": value}) == []

@@ -100,3 +100,14 @@ def test_a_pipe_cannot_use_any_of_it(option):
     parsed = test_pipe.read({**test_pipe.ENTRY, **option})
     assert parsed.quarantined
     assert [one.digest() for one in parsed.targets] in ([], [test_pipe.one().digest()])
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        pytest.param("rq\u00a0worker\u202f-s", ("rq", "worker", "-s"), id="between words"),
+        pytest.param("echo 'a\u00a0b' #c", ("echo", "a\u00a0b", "#c"), id="between quotes"),
+    ],
+)
+def test_a_no_break_space_in_a_command_is_a_space(line, words):
+    assert target(f'command = "{line}"').command == words

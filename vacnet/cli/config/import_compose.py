@@ -27,6 +27,7 @@ from vacnet.config.model import Target
 from vacnet.config.patterns import TARGET_NAME
 from vacnet.config.queue import QUEUE, Queue
 from vacnet.config.settings import read_settings
+from vacnet.config.text import clean
 from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
 from vacnet.host.load_config import load_config, shell_path
@@ -74,13 +75,12 @@ def _read_project(paths: Sequence[Path], service: str) -> tuple[Project, Rendere
             project = parse_project((rendered := render(paths, all_profiles=True)).json)
     if service in project.services:
         return project, rendered
-    available = (
-        f"the services are {', '.join(project.services)}" if project.services else "it has no services"
-    )
+    names = clean(", ".join(project.services))
+    available = f"the services are {names}" if names else "it has no services"
     if not service:
         raise UsageError("import.no-service", "--service must name the service to import", available)
     text = f"{paths[0]} has no service {service!r}"
-    remedy = suggest_similar(service, project.services)
+    remedy = clean(suggest_similar(service, project.services))
     raise CommandError("import.unknown-service", text, remedy or available, exit_code=Exit.NO_INPUT)
 
 
@@ -152,10 +152,10 @@ def _write_all(texts: Mapping[Path, str]) -> None:
 
 
 def _next_steps(draft: Draft, file: Path, *, has_settings: bool) -> str:
-    service = shlex.quote(draft.service.name)
+    service = clean(shlex.quote(draft.service.name))
     to = file.parent.parent
     steps = []
-    project = shlex.quote(draft.project.name)
+    project = clean(shlex.quote(draft.project.name))
     if not has_settings:
         steps.append(f"vacnet config init{config_flag(to)}     # this host has no settings yet")
     if draft.is_blocked:

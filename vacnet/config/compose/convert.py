@@ -15,11 +15,13 @@ from vacnet.config.long_running import FIZZLE_SECONDS
 from vacnet.config.sections import MIB
 from vacnet.config.show import SECRET_NAME
 from vacnet.config.text import format_size
+from vacnet.config.variables import TOTAL_MAX
 from vacnet.passwords import LOGIN
 
 SECRET_LENGTH_MIN = 8
 """A shorter value may be in a command by chance, as `1` or `true` are."""
-_ADDRESS_WITH_LOGIN = rf"""[a-z][a-z0-9+]*://{LOGIN}[^\s'"]*"""
+_ADDRESS_WITH_LOGIN = rf"""[a-z][a-z0-9+]{{0,31}}://{LOGIN}[^\s'"]*"""
+"""The scheme has a limit, because it is looked for from each letter of a long word."""
 _SECONDS = {"h": 3600, "m": 60, "s": 1, "ms": 1e-3}
 _LIMITS = ("deploy", "resources", "limits")
 
@@ -39,6 +41,10 @@ def convert(project: Project, service: str, *, name: str, file: str, opens_engin
     name_left_over(draft)
     if draft.variables:
         draft.options["environment_file"] = f"{name}.env"
+    if len(draft.variables_text().encode()) > TOTAL_MAX:
+        text = f"the variables take more than the {TOTAL_MAX} bytes that an environment file can have"
+        remedy = f"shorten {name}.env, and pass long values in mounted files instead"
+        draft.note(("environment",), NOT_CARRIED, text, remedy, blocks=True)
     return draft
 
 
@@ -93,9 +99,9 @@ def _convert_program(draft: Draft) -> None:
         text = "vacnet cannot remove this from the image without a command that replaces it"
         draft.note((key,), NOT_CARRIED, text, 'set entrypoint = "" and a complete command', blocks=True)
     elif entrypoint is not None:
-        draft.set(("entrypoint",), "entrypoint", [_without_secrets(draft, word) for word in entrypoint])
+        draft.set(("entrypoint",), "entrypoint", _without_secrets(draft, entrypoint))
     if command:
-        draft.set(("command",), "command", [_without_secrets(draft, word) for word in command])
+        draft.set(("command",), "command", _without_secrets(draft, command))
     if directory := service.take("working_dir", kind=str):
         draft.set(("working_dir",), "working_directory", literal(directory))
     draft.set(("user",), "container_user", service.take("user", kind=str) or None)
@@ -107,18 +113,23 @@ def _convert_program(draft: Draft) -> None:
             service.take(*path, kind=str)  # as for every container
 
 
-def _without_secrets(draft: Draft, word: str) -> str:
+def _without_secrets(draft: Draft, words: list[str]) -> list[str]:
     """Replace each secret by a variable, where Compose has done the reverse."""
-    secrets = (
-        re.escape(value)
-        for name, value in sorted(draft.variables.items(), key=lambda variable: -len(variable[1]))
-        if SECRET_NAME.search(name) and len(value) >= SECRET_LENGTH_MIN
-    )
-    parts = re.split(f"({'|'.join((_ADDRESS_WITH_LOGIN, *secrets))})", word)
-    return "".join(
-        draft.reference(part, "VACNET_COMMAND_SECRET") if index % 2 else literal(part)
-        for index, part in enumerate(parts)
-    )
+    line = "\0".join(words)
+    secrets = {
+        value
+        for name, value in draft.variables.items()
+        if SECRET_NAME.search(name) and len(value) >= SECRET_LENGTH_MIN and value in line
+    }
+    longest_first = map(re.escape, sorted(secrets, key=len, reverse=True))
+    secret = re.compile(f"({'|'.join((_ADDRESS_WITH_LOGIN, *longest_first))})")
+    return [
+        "".join(
+            draft.reference(part, "VACNET_COMMAND_SECRET") if index % 2 else literal(part)
+            for index, part in enumerate(secret.split(word))
+        )
+        for word in words
+    ]
 
 
 def _seconds(draft: Draft, *path: str) -> int | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import textwrap
-from itertools import starmap
+from itertools import count, starmap
 
 import msgspec
 
@@ -13,7 +13,7 @@ from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.options import OPTIONS
 from vacnet.config.show import toml_text
 from vacnet.config.text import clean
-from vacnet.config.variables import NAME
+from vacnet.config.variables import NAME, VALUE_MAX
 from vacnet.problems import Problem
 
 NOT_CARRIED = "compose.not-carried"
@@ -42,6 +42,8 @@ class Draft:
         self.variables: dict[str, str] = {}
         self.notes: list[FileProblem] = []
         self._place = Place(file)
+        self._numbers = count(2)
+        """For the names of further variables with secrets."""
 
     def note(self, path: KeyPath, code: str, text: str, remedy: str, *, blocks: bool = False) -> None:
         """With `blocks`, workers may fail their jobs or be less safe, so they wait for the admin."""
@@ -72,7 +74,11 @@ class Draft:
         return value.value if isinstance(value, Disabled) else value
 
     def set_variable(self, name: str, value: str) -> None:
-        if re.fullmatch(NAME, name) and "\0" not in value:
+        if len(value.encode()) > VALUE_MAX:
+            text = f"a variable can have at most {VALUE_MAX} bytes"
+            remedy = "pass this value in a mounted file instead"
+            self.note(("environment", name), NOT_CARRIED, text, remedy, blocks=True)
+        elif re.fullmatch(NAME, name) and "\0" not in value:
             self.variables[name] = value
         else:
             text = "an environment file cannot hold this variable"
@@ -84,7 +90,7 @@ class Draft:
         same = (name for name, value in self.variables.items() if value == secret and name.isidentifier())
         name = next(same, "") or new_name
         while self.variables.setdefault(name, secret) != secret:
-            name += "_"
+            name = f"{new_name}_{next(self._numbers)}"
         return f"${{{name}}}"
 
     @property

@@ -79,7 +79,7 @@ class Service:
         """Return a value, or None if it is not set. Raises `ComposeError` if it is not of this kind."""
         value: Any = self._keys
         for step in path:
-            value = _children(value).get(step)
+            value = _child(value, step)
         try:
             return None if value is None else msgspec.convert(value, kind, strict=False)
         except msgspec.ValidationError as error:
@@ -116,6 +116,12 @@ class Service:
                 yield from self._left((*path, step), inner)
         else:
             yield path
+
+
+def _child(value: object, step: str) -> Any:
+    if isinstance(value, list):
+        return value[int(step)] if step.isdecimal() and int(step) < len(value) else None
+    return value.get(step) if isinstance(value, dict) else None
 
 
 def _children(value: object) -> dict[str, Any]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Container
 
 from vacnet.config.compose.draft import CHANGED, HOST_ONLY, NOT_CARRIED, Draft
 from vacnet.config.compose.project import KeyPath
@@ -14,12 +15,15 @@ OpensEngine = Callable[[str], bool]
 
 _FOLDERS = {"secrets": "/run/secrets", "configs": "/"}
 """Where Compose puts such a file if its target is not absolute."""
+_PATH_MAX = 4096
 _ON_EVERY_HOST = ("/etc/localtime", "/etc/timezone", "/etc/passwd", "/etc/group", "/etc/ssl/")
 
 
 def convert_volumes(draft: Draft, opens_engine: OpensEngine) -> None:
     service = draft.service
-    mounts = [(path, _volume(draft, path)) for path in service.items("volumes")]
+    volumes = service.items("volumes")
+    targets = {posixpath.normpath(service.look(*path, "target", kind=str) or "") for path in volumes}
+    mounts = [(path, _volume(draft, path, targets)) for path in volumes]
     mounts += [(path, _file(draft, path)) for section in _FOLDERS for path in service.items(section)]
     for path in service.items("tmpfs"):
         _in_memory(draft, path, (service.take(*path, kind=str) or "").partition(":")[0])
@@ -38,7 +42,8 @@ def convert_volumes(draft: Draft, opens_engine: OpensEngine) -> None:
     _note_local(draft, local)
 
 
-def _volume(draft: Draft, path: KeyPath) -> TargetMount | None:
+def _volume(draft: Draft, path: KeyPath, targets: Container[str]) -> TargetMount | None:
+    """`targets` has the paths at which all volumes are mounted."""
     service = draft.service
     kind = service.look(*path, "type", kind=str)
     subpath = service.look(*path, "volume", "subpath", kind=str)
@@ -54,7 +59,10 @@ def _volume(draft: Draft, path: KeyPath) -> TargetMount | None:
     service.take(*path, "consistency", kind=object)  # it means nothing on Linux
     service.take(*path, "bind", "create_host_path", kind=object)  # `config check` names a missing source
     if not source:
-        (_in_memory if kind == "tmpfs" else _anonymous)(draft, path, inside)
+        if kind == "tmpfs":
+            _in_memory(draft, path, inside)
+        else:
+            _anonymous(draft, path, inside, targets)
         return None
     if (label := service.take(*path, "bind", "selinux", kind=str)) == "Z":
         text = "Z becomes z, because several workers on a host share the files"
@@ -79,13 +87,9 @@ def _in_memory(draft: Draft, path: KeyPath, inside: str) -> None:
     draft.note(path, CHANGED, text, "use /dev/shm for files that must stay in memory")
 
 
-def _anonymous(draft: Draft, path: KeyPath, inside: str) -> None:
+def _anonymous(draft: Draft, path: KeyPath, inside: str, targets: Container[str]) -> None:
     """Such a volume begins with the image's files, which is why people put one inside another mount."""
-    service = draft.service
-    others = (
-        service.look(*other, "target", kind=str) or "" for other in service.items("volumes") if other != path
-    )
-    if any(inside.startswith(f"{posixpath.normpath(other)}/") for other in others):
+    if any(inside[: slash.start()] in targets for slash in re.finditer("/", inside[:_PATH_MAX])):
         text = f"vacnet has no anonymous volumes, so another mount hides the image's files in {inside}"
         remedy = f'add a named volume to mounts, as in "NAME:{inside}", or remove the outer mount'
         draft.note(path, NOT_CARRIED, text, remedy, blocks=True)
