@@ -1,4 +1,14 @@
-"""Whether one worker is idle, busy or stuck."""
+"""Whether one worker is idle, busy or stuck.
+
+Reports and polls are only samples, so each doubt counts as progress: a job that runs, a counter that has
+changed, a missing report, or a worker without a counter. A worker is *stuck* only if it has shown none for
+`STUCK_SECONDS` in which every poll found jobs. If a message has been held for most of that time, the worker
+may be obeying a rate limit, and is only *blocked*.
+
+Being *busy* changes with each job, which is too often to tell other hosts. They hear of *occupied*, which a
+worker becomes after `OCCUPIED_SECONDS` without an idle report. They count on such a worker to stay, so it is
+*free* to leave only `ANNOUNCE_SECONDS` after that has ended.
+"""
 
 from __future__ import annotations
 

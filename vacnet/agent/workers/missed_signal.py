@@ -1,4 +1,8 @@
-"""Notices a worker that has missed its stop signal, if its library `may_miss_signal`."""
+"""Notices a worker that has missed its stop signal, if its library `may_miss_signal`.
+
+Such a worker ends the job that it has, and begins no other. Once the signal has surely arrived, its counter
+can therefore rise only by the jobs that it runs. A counter beyond that shows that it has taken more.
+"""
 
 from __future__ import annotations
 

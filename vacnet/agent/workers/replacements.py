@@ -1,7 +1,10 @@
 """When a worker that is stuck or unhealthy may be replaced: one at a time in the space, with a back-off.
 
 The next one follows as soon as a successor has shown that replacing helps. If none has, or if a successor
-soon turns faulty too, the cause is probably not in the workers.
+soon turns faulty too, the cause is probably not in the workers. The wait then doubles with each replacement.
+
+No host is in charge. Each repeats the newest replacement that it knows in its row, with what its own workers
+have shown since. Times that are less than half of `GAP_SECONDS` apart belong to the same replacement.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Counts the jobs that a target's workers have finished lately."""
+"""Counts the jobs that a target's workers have finished lately.
+
+The counters only say how many jobs have ended since they were last read. After a gap it is unknown when
+these ended, so they add to the totals but to no rate. A rate is that of the last minute, or of the time
+since the gap if that is shorter.
+"""
 
 from __future__ import annotations
 

@@ -1,10 +1,11 @@
-"""Which flags keep a sound worker from being heard."""
+"""What the libraries read from the commands of their workers."""
 
 import shlex
 
 import pytest
 
-from vacnet.config.libraries.recognise import explains_no_reports, lacks_task_events
+from tests.unit.config.libraries.command_lines import CELERY, DRAMATIQ, RQ, read
+from vacnet.config.libraries.recognise import explains_no_reports, lacks_task_events, workers_of
 from vacnet.config.model import Target
 
 
@@ -56,7 +57,47 @@ def test_flags_that_do_not(line):
         ("sh -c 'celery -A shop worker --task-events'", False),
         ("airflow celery worker", False),
         ("rq worker", False),
+        ("-A shop worker", True),
+        ("procrastinate --app=shop.app worker", False),
     ],
 )
 def test_whether_celery_lacks_the_flag_for_the_events_of_tasks(line, is_lacking):
     assert lacks_task_events(target(line)) == is_lacking
+
+
+@pytest.mark.parametrize(("script", "variables", "fields"), [*CELERY, *RQ, *DRAMATIQ])
+def test_a_command_is_read_as_its_library_reads_it(script, variables, fields):
+    worker = read(script, variables)
+    assert {field: getattr(worker, field) for field in fields} == fields
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "celery -A worker beat",
+        "celery -A shop inspect ping -d worker",
+        "rq info",
+        "sh -c 'echo celery worker'",
+    ],
+)
+def test_a_command_that_only_has_the_words_starts_no_worker(line):
+    assert [one for one in workers_of(target(line)) if not one.is_guess] == []
+
+
+@pytest.mark.parametrize("script", ["gosu celery celery -A shop worker -Q a", "celery worker -A shop -Q a"])
+def test_celery_is_found_behind_a_user_of_its_name_and_in_its_old_form(script):
+    assert read(script).names == ("a",)
+
+
+def test_airflows_image_has_no_flag_for_the_events_of_tasks():
+    assert not lacks_task_events(target("celery worker", root_image="docker://apache/airflow"))
+
+
+@pytest.mark.parametrize("flag", ["-q a", "-q=a", "--queue a", "-sqa"])
+def test_airflow_has_flags_of_its_own(flag):
+    worker = read(f"airflow celery worker {flag}")
+    assert worker.names == ("a",)
+
+
+def test_sidekiq_adds_up_its_queues():
+    assert read("bundle exec sidekiq -vq a,2 --queue=b -C my.yml").names == ("a", "b")
