@@ -379,3 +379,15 @@ def test_an_ordinary_report_of_a_worker_is_published_without_a_decision():
 def test_a_failed_health_check_causes_a_decision():
     alone = Alone(WORKERS)
     assert alone.tell(0, WorkerChecked(alone.first_machine().uuid, is_healthy=False))
+
+
+def test_a_poll_is_made_also_if_the_timer_is_late():
+    alone = Alone(make_queue()).run(0, 1, waiting=0)
+    alone.tell(5.5, Woke())
+    assert alone.take(events.AskQueue)
+
+
+def test_a_target_that_is_no_longer_offered_leaves_a_row_that_says_so():
+    alone = Alone(make_target(target_share=0))
+    alone.tell(1, SettingsChanged(replace(alone.agent.settings, targets=())))
+    assert alone.row.gone

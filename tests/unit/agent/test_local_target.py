@@ -470,6 +470,19 @@ def test_only_a_verdict_after_an_error_makes_up_for_it(age, facts, is_sound):
     assert local.failed_last() is not is_sound
 
 
+def test_a_good_verdict_that_is_noticed_late_has_the_time_at_which_it_was_earned():
+    local = make_local(TARGET, PROBING, make_machine(TARGET, age=40))
+    local.pass_time(NOW)
+    assert local.verdict_at == NOW - 10
+
+
+def test_the_row_has_the_message_of_the_machine_that_ended_last_in_whatever_order_they_are_reported():
+    local = make_local(TARGET)
+    for code, at in ((100, NOW - 2), (200, NOW), (300, NOW - 1)):
+        end_machine(local, code, at=at)
+    assert local.row(NOW).message_code == 200
+
+
 def test_a_host_renews_its_good_verdict_only_every_half_minute():
     local = make_local(TARGET, PROBING, *(make_machine(TARGET, age=age) for age in (30, 20, -5)))
     verdicts = []

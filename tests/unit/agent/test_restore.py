@@ -263,3 +263,8 @@ def test_a_restored_machine_waits_for_a_job_if_its_own_definition_says_so(then, 
 def test_a_restored_worker_is_looked_after_although_its_target_has_ceased_to_be_long_running():
     worker = replace(_past("", 0), definition=replace(WORKERS, name="work"))
     assert _restore(machines=(worker,)).has_long_running
+
+
+def test_the_age_of_a_restored_machine_counts_from_its_start_and_not_from_its_creation():
+    machine = replace(_past("", 0), created_at=BEGAN - 500)
+    assert _restore(machines=(machine,)).local.proof_at == BEGAN + FIZZLE
