@@ -391,3 +391,18 @@ def test_a_target_that_is_no_longer_offered_leaves_a_row_that_says_so():
     alone = Alone(make_target(target_share=0))
     alone.tell(1, SettingsChanged(replace(alone.agent.settings, targets=())))
     assert alone.row.gone
+
+
+def test_a_factory_that_waits_for_its_peers_does_not_decide_at_every_event():
+    alone = Alone(make_target(target_share=0))
+    alone.tell(0, events.PeersChanged((), unresolved=1))
+    assert alone.agent.host.is_settling
+    assert not alone.tell(1, Woke())
+
+
+def test_the_first_report_of_a_job_that_is_done_causes_a_decision():
+    alone = Alone(WORKERS)
+    report = WorkerReport(uuid=alone.first_machine().uuid, running=0, done=0)
+    alone.tell(0, MachineStarted(report.uuid))
+    alone.tell(1, WorkersReported("t", (report,)))
+    assert alone.run(1, 2).tell(2, WorkersReported("t", (replace(report, done=1),)))

@@ -222,6 +222,24 @@ def test_a_host_that_loses_its_room_waits_for_its_turn_anew():
     assert space["t"].turn.due == NOW + 2 + 4
 
 
+def test_a_target_that_was_ready_is_checked_again_after_a_claimed_machine_has_started():
+    space = SmallSpace(make_target("open"), TARGET, starting_max=1)
+    space["open"].local.adopt(OPEN)
+    space.set_facts(holds={"open": "held"})
+    space.decide()
+    space.set_facts(holds={})
+    space.decide(NOW + 0.5)
+    assert started(space) == ["t"]
+
+
+def test_if_no_target_is_drawn_the_next_decision_is_due_with_the_likeliest():
+    space = SmallSpace(make_target("likely"), make_target("unlikely"), window=OPEN)
+    space.add_machines("unlikely", 4, proved_at=None)
+    space["likely"].drawn_at = NOW
+    assert not space.decide().chosen
+    assert space.scheduler.wake_at == NOW + 0.5
+
+
 def test_a_constraint_is_the_reason_why_nothing_starts():
     space = SmallSpace(window=OPEN)
     space.add_machines("t", 8)
@@ -255,7 +273,7 @@ def test_the_next_ticket_is_dealt_as_soon_as_a_limit_on_growth_is_lifted():
     probe = make_row(NEVER_TRIED, tickets=1, unproven=1)
     space.add_factory("other", probe, make_row(NEVER_TRIED, "large", proofs=1, tickets=1), processors_total=0)
     space.add_machines("large", 2)
-    space.decide()
+    space.run()
     space.set_facts(holds={"t": "held"})
     space.run(1, since=NOW + 1)
     assert started(space) == ["large"]
