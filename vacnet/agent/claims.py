@@ -141,6 +141,12 @@ class OwnClaim(msgspec.Struct):
     def _take_turn(
         self, status: TargetStatus, now: float, unreachable: Collection[str], deal: Deal | None
     ) -> None:
+        """Find this factory's ticket and rank, and when it may claim.
+
+        All factories compute the same line, so normally only the first claims, and the others hear of it
+        before their wait is over. The wait belongs to the ticket: a factory that moves up in line keeps the
+        time that it has waited, and one that is dealt another ticket begins again.
+        """
         if self._last_turn is None or self._last_turn[0] is not status:  # the same status, the same turn
             self._last_turn = status, deal() if deal else turn_of(status, self.factory)
         turn = self._last_turn[1]
@@ -270,7 +276,9 @@ class OwnReservation(msgspec.Struct):
     def renew(self, now: float) -> None:
         """Go on to keep room for the next machine, after one has started."""
         if self.kept_at is not None:
-            self.kept_at, self.until, self.likely_at = now, now + self.until - self.kept_at, math.inf
+            self.until = now + self.until - self.kept_at
+            self.kept_at = now
+            self.likely_at = math.inf
 
     def _release(self) -> None:
         self.due = self.until = self.likely_at = math.inf
@@ -305,6 +313,12 @@ class OwnReservation(msgspec.Struct):
             self._release()
 
     def _wait(self, demand: RoomDemand, room_in: Callable[[], float | None], now: float, rng: Random) -> None:
+        """Begin to keep room if the target has waited long enough, and too few other factories keep any.
+
+        Kept processors stand idle, so the target first goes without room for `patience_seconds`. Each factory
+        then waits the longer, the later its own room would come. The best placed ones thus begin first, and
+        the others hear of them and find that enough room is being kept.
+        """
         if self.starved_since is None:
             self.starved_since = now
         if demand.others_first or len(demand.holders) >= demand.allowed or now < self.rest_until:
@@ -320,9 +334,11 @@ class OwnReservation(msgspec.Struct):
                 likely, demand.factories, rng
             )
         if now >= self.due and not demand.able:
-            self.due, seconds = math.inf, room_in()
+            seconds = room_in()
+            self.due = math.inf
             if seconds is not None:
-                self.kept_at, self.until = now, now + placement.keep_seconds(seconds)
+                self.kept_at = now
+                self.until = now + placement.keep_seconds(seconds)
                 self.processors = demand.target.min_processors
 
     def next_change(self, now: float) -> float:

@@ -74,7 +74,12 @@ class Draws(msgspec.Struct, frozen=True):
         )
 
     def takes_part(self, target: ScheduledTarget) -> bool:
-        """Return whether a target takes part in this choice: always with a ticket, at random if open."""
+        """Return whether a target takes part in this choice: always with a ticket, at random if open.
+
+        Nobody deals out the allowance of an open target. Instead, each candidate takes its part of what is
+        left with such odds that all together fill it in `DRAW_SECONDS`. The odds grow with the time since
+        this host's last draw, so a host gains nothing by deciding more often.
+        """
         status = target.status
         if status.state is not WindowState.OPEN or status.demand.is_dealt:
             return True

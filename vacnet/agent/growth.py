@@ -30,6 +30,11 @@ class RoomToGrow(msgspec.Struct, frozen=True):
         """Return how many more machines a target may start, so that growing ones still get their shares.
 
         There is no limit for counted jobs, nor where room is kept for the target.
+
+        Each growing target of smaller machines is assumed to reach its share, or its cap if that is lower.
+        The target may have the greater of two amounts: what it lacks of its own share, rounded up to whole
+        machines, and what those targets will leave free, rounded down. With 64 processors and two equal
+        shares, that is four machines of eight processors, or six if the other target is capped at 16.
         """
         if not target.is_candidate or target.processors_kept or target.demand.is_known:
             return NO_CAP

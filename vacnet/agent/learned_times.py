@@ -36,7 +36,14 @@ class Longest(msgspec.Struct):
 
 
 class LearnedTimes(msgspec.Struct):
-    """The times of one target."""
+    """The times of one target.
+
+    A machine without work is assumed to end by itself, at about the same age each time. The longest such life
+    gives two limits. A machine that is `PROOF_AGE_FACTOR` times as old as one whose proof was revoked counts
+    as proven. One that has no verdict after `NOWORK_LIFE_FACTOR` such lives may hang, and gives its ticket
+    back. Neither limit is below `fizzle_seconds` unless `proof_seconds` says so, and both fall again when
+    machines without work leave in time.
+    """
 
     own_nowork_life: Longest = msgspec.field(default_factory=Longest)
     """Of this host's machines that found no work."""

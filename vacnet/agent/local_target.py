@@ -257,7 +257,13 @@ class LocalTarget(msgspec.Struct):
         self.self_check.note_proof(machine, now)
 
     def end(self, machine: OwnMachine, outcome: Outcome, lived_seconds: float, now: float) -> EndKind:
-        """Record how a machine ended, and return what that means for the window."""
+        """Record how a machine ended, and return what that means for the window.
+
+        The proof is settled first, because the same message means different things with and without one: a
+        300 is a nowork from a machine that never worked, and the normal end of a pilot that did. Noworks
+        count against the target, and local errors against this host. The machine is kept only if it has used
+        a ticket of this window, since the row is counted from the machines.
+        """
         self._correct_proof_by_age(machine, outcome, lived_seconds, now)
         kind = end_kind_of(machine, outcome, lived_seconds, self.target)
         machine.end_kind = kind
@@ -397,7 +403,13 @@ class LocalTarget(msgspec.Struct):
     # --- what time alone does ---------------------------------------------------------------------------
 
     def pass_time(self, now: float) -> bool:
-        """Record proofs by age and good verdicts that are due; return whether there were any."""
+        """Record proofs by age and good verdicts that are due; return whether there were any.
+
+        Age shows two things. After `GOOD_VERDICT_SECONDS`, a machine shows that this host can run the target,
+        which outweighs earlier errors. After `age_needed`, it is taken to have work, because one without
+        would have ended. A busy host renews its good verdict only once in `GOOD_VERDICT_SECONDS`, so that not
+        every machine changes the row.
+        """
         self.self_check.note_survivor(self.machines.values(), now)
         if not self.counts(now).is_due:
             return False

@@ -308,6 +308,13 @@ class Scheduler:
             self.space_capacity = self.settings.processors * self.settings.weight + self._totalled.capacity()
 
     def _with_contention(self, scale: Scale, target: ScheduledTarget) -> Scale:
+        """Return the scale with what decides how far apart the probes of a target must be.
+
+        A probe costs something only if it takes processors from a target that has work. That is assumed when
+        the space has no room for two of its machines, and another target runs machines and is neither paused
+        nor in need of a probe. All targets whose last probe found nothing then share one budget
+        (`backoff.longest_back_off`).
+        """
         has_room = self.space_free >= 2 * target.definition.min_processors  # for the last probe and one more
         if has_room or not self.rules.by_size:
             return scale
@@ -389,7 +396,13 @@ class Scheduler:
         )
 
     def _advance_claim(self, target: ScheduledTarget, growth: RoomToGrow, now: float) -> bool:
-        """Update a target's claim; return whether a machine could be claimed or started now."""
+        """Update a target's claim; return whether a machine could be claimed or started now.
+
+        A target reaches a start in one of two ways. With tickets, it waits for its rank, is chosen, claims,
+        and starts here when the claim's wait is over. An open target waits only for its turn in the order of
+        hosts, and claims only if `Starts.claim_or_start` says so. A claim already has its room, so its start
+        needs no second choice.
+        """
         unmet = StartCheck(target, self.capacity, now).first_unmet()
         target.note_constraint(unmet, now)
         if now < target.others_first_until:
@@ -463,7 +476,13 @@ class Scheduler:
     # --- the choice -------------------------------------------------------------------------------------
 
     def _choose(self, ready: Sequence[ScheduledTarget], members: CountedMembers, now: float) -> Choice | None:
-        """Pick one of the targets that are ready, at random by share, and claim or start it."""
+        """Pick one of the targets that are ready, at random by share, and claim or start it.
+
+        Shares matter only if room is short. So counted jobs that all fit into the space start at once.
+        Otherwise there is one choice in each `pause`, and the field narrows step by step: to the targets that
+        do not stay back, to those that the room is meant for, and to those that their allowance lets take
+        part. The draw among the rest goes by share.
+        """
         draws = Draws(
             self.capacity, members, self.rng, self.pause, self.space_processors, self.space_capacity, now
         )

@@ -18,8 +18,10 @@ from vacnet.decide.share_factors import Balance, Terms, add_up, factors, terms_o
 from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.rows import PastUse
 
-REVIEW_HALF_LIVES, REVIEW_SECONDS = 0.002, (1.0, 60.0)
-"""How often a decision adds up the rows of all factories, and the limits of that."""
+REVIEW_HALF_LIVES = 0.002
+"""A decision adds up the rows of all factories once in this part of a half-life."""
+REVIEW_SECONDS = (1.0, 60.0)
+"""The limits of that."""
 SAVE_REVIEWS = 10
 """The ledger is saved so much less often."""
 
@@ -106,6 +108,13 @@ class ShareMemory(msgspec.Struct):
         return uses
 
     def _count_machines(self, now: float) -> None:
+        """Bring the ledger up to now if any target's processors have changed.
+
+        Between two changes a target's use is constant, so its average follows from one value and its time.
+        Only the targets whose processors have changed get a new `PastUse`. Its `correction` is what the
+        target was promised beyond its present share of all use, which others cannot work out if shares were
+        different before.
+        """
         targets = self.capacity.targets
         parts = self._terms.parts
         weight = self.capacity.host.settings.weight

@@ -352,7 +352,16 @@ class SpaceTarget(msgspec.Struct):
     def _back_off_if_due(
         self, status: TargetStatus, settings: AgentSettings, find_contention: Callable[[], Scale], now: float
     ) -> TargetStatus:
-        """Pause the target here or everywhere, if own machines call for that; return the new status."""
+        """Pause the target here or everywhere, if own machines call for that; return the new status.
+
+        All factories see the same thresholds passed, but only one whose own machines are among the causes
+        acts. So a bad row alone closes no target. Errors on most hosts always open the next window. Noworks
+        do so unless this host may be the cause: because another has yet to try the counted jobs, or because
+        machines have work elsewhere and fail to find any only here.
+
+        The back-off begins again at its shortest if the window has seen work. Jobs that are set aside
+        overrule that, because work on other jobs says nothing about them.
+        """
         local = self.local
         if status.is_paused:
             return status
@@ -391,7 +400,15 @@ class SpaceTarget(msgspec.Struct):
         return status.uncontradicted == own.uncontradicted and not all(row.doubted for row in others)
 
     def _open_if_due(self, status: TargetStatus, now: float) -> TargetStatus:
-        """Mark the window as open if there are enough tickets, or if its first strays closed the target."""
+        """Mark the window as open if there are enough tickets, or if its first strays closed the target.
+
+        The mark is part of the window, so the target stays open when the factories with the proofs are gone.
+
+        Until a target has had a stray, its proven machines excuse no nowork, and two noworks can close it. If
+        a machine that started after them then finds work, the queue was not empty, and the back-off was a
+        mistake. That is forgiven once: afterwards strays are known, and `machines_excusing` raises the
+        threshold.
+        """
         local = self.local
         number = status.window.number
         started_at = status.proof_started_at
@@ -460,13 +477,23 @@ def _news_at(status: TargetStatus) -> float:
 
 
 def _processors_freed(old: TargetRow, new: TargetRow) -> float:
-    """Return about how many processors the machines had that ended between two rows of a factory."""
+    """Return about how many processors the machines had that ended between two rows of a factory.
+
+    Rows give only totals. Each machine that ran or has started since is either still running or has ended,
+    and those that ended are taken to be of the old row's average size. A restart resets `starts`, which can
+    only hide ends.
+    """
     ended = min(old.machines_running, new.starts - old.starts + old.machines_running - new.machines_running)
     return ended * old.processors_running / old.machines_running if ended > 0 else 0.0
 
 
 def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[float], excusing: int) -> bool:
-    """Return whether too many machines have found no work, and one of this factory is among them."""
+    """Return whether too many machines have found no work, and one of this factory is among them.
+
+    Before a target is open, its tickets are a sample of the queue, and their noworks are compared with their
+    proofs. An open target has no such sample. There, a nowork counts until a machine that started later finds
+    work, so the count grows only while the queue may really be empty.
+    """
     if status.state is WindowState.OPEN:
         limit = backoff.uncontradicted_limit(status.unproven, excusing)
         # Running workers may have taken the jobs that were counted. Only a later answer shows a real fault.

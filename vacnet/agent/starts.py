@@ -83,7 +83,12 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         return machines > 0
 
     def _size(self, target: ScheduledTarget, jobs: int) -> int:
-        """Return the processors of the next machine, which is for so many jobs if that is known."""
+        """Return the processors of the next machine, which is for so many jobs if that is known.
+
+        A machine is as large as the room and the cap allow, because nothing says how much work there is. If
+        jobs are counted per processor, it is only as large as they need. A machine that is not for any job
+        has the smallest size.
+        """
         definition = target.definition
         status = target.status
         most = min(

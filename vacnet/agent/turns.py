@@ -53,7 +53,13 @@ class Turns(msgspec.Struct, frozen=True):
         }
 
     def for_counted_jobs(self, target: ScheduledTarget) -> bool:
-        """Update this host's turn for an open target whose jobs are counted; return whether it has come."""
+        """Update this host's turn for an open target whose jobs are counted; return whether it has come.
+
+        The wanted machines are dealt out along the line, and each host takes what the hosts ahead have no
+        room for. That needs no claim as long as all use the same numbers, so a host takes no more than it has
+        announced. A host that gets none waits for a few turns, and then takes the machines that are still
+        wanted: the hosts ahead may be dead.
+        """
         status = target.space.status
         turn = target.turn
         wanted = min(tickets.jobs_left(status, status.claims), tickets.machines_left(status))
@@ -88,7 +94,12 @@ class Turns(msgspec.Struct, frozen=True):
         return -math.inf
 
     def for_open_target(self, target: ScheduledTarget) -> bool:
-        """Do the same for an open target without a count. Any host may go unless room is to spare."""
+        """Do the same for an open target without a count. Any host may go unless room is to spare.
+
+        The line serves only to keep whole hosts free for larger machines. If the allowance could fill all
+        candidates, there is nothing to keep free. A successor, and a machine for which room is kept, have
+        their host already.
+        """
         status = target.space.status
         turn = target.turn
         factory = target.claim.factory
@@ -106,7 +117,13 @@ class Turns(msgspec.Struct, frozen=True):
         return self._review(target, line, self.capacity.can_start(target, self.now), 2 * KNOWN_SECONDS)
 
     def for_tickets(self, target: ScheduledTarget) -> Turn | None:
-        """Return the ticket of a growing target that this host should claim; None if none is free."""
+        """Return the ticket of a growing target that this host should claim; None if none is free.
+
+        The hosts that have no claim get the free tickets in the order of the line, round and round, so that
+        neighbours claim different ones. The rank, and with it the wait, says how often the hosts ahead could
+        use them all. Those hosts come back for the next ticket when their claim is done, so the machines
+        gather at the front of the line.
+        """
         status = target.space.status
         factory = target.claim.factory
         if not (free := list(tickets.free_tickets(status, except_factory=factory))[: target.machines_due]):

@@ -79,7 +79,13 @@ def runs_version(target: ScheduledTarget, capacity: Capacity) -> bool:
 
 
 def leaves_successors_to_others(target: ScheduledTarget, now: float) -> bool:
-    """Return whether this host is behind, and all that is missing are workers of the new version."""
+    """Return whether this host is behind, and all that is missing are workers of the new version.
+
+    An old worker that started here would take the place of a new one, so this host starts only what jobs
+    need. That is the plan as if there were no rollout, less the slots that were vacated for successors. Those
+    cease to count once jobs have waited for `LEAVER_SECONDS`, because the leaving worker may be in a long
+    job.
+    """
     space = target.space
     sums = target.space.replacement
     if not (target.rollout.stands_by and sums.is_active) or sums.is_stopped:

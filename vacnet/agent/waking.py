@@ -21,7 +21,12 @@ IN_VAIN_SECONDS = 600.0
 
 
 class WakeOrders(msgspec.Struct):
-    """The orders that this factory got for one target."""
+    """The orders that this factory got for one target.
+
+    An order was *in vain* if no machine that started since has found work. The next then waits for a gap that
+    doubles from `GAP_SECONDS_MIN` to `GAP_SECONDS_MAX`, so in the long run a hook adds only one probe a
+    minute to a broken target, however often it calls. While orders bring work, each is carried out at once.
+    """
 
     ordered_at: float | None = None
     """When the order came that no machine has been free to follow yet."""

@@ -32,9 +32,12 @@ BUSY_PERIODS = 3
 """While machines have found work within so many times `work_seconds`, missed jobs open no window."""
 LATE_FACTOR = 2.0
 """A host is doubted if its machine needs this many times as long as usual to take a job."""
-LOST_FACTOR, LOST_SECONDS_MIN, LOST_SECONDS = 3.0, 120.0, 600.0
-"""A machine without `job_started` is replaced after this many times the longest boot, but not before the
-second figure. The third applies until a machine has shown how long it boots."""
+LOST_FACTOR = 3.0
+"""A machine without `job_started` is replaced after this many times the longest boot."""
+LOST_SECONDS_MIN = 120.0
+"""While jobs wait, none is replaced earlier."""
+LOST_SECONDS = 600.0
+"""The wait until a machine has shown how long it boots."""
 
 
 class CountedQueue(DemandSource):
@@ -175,7 +178,13 @@ class CountedQueue(DemandSource):
             self.local.self_check.doubt(now)
 
     def _give_up_late_machines(self, status: TargetStatus, now: float) -> None:
-        """Cease to expect jobs of machines that hang, or that must have found the queue empty."""
+        """Cease to expect jobs of machines that hang, or that must have found the queue empty.
+
+        A machine that has not written `job_started` keeps its job from getting another. So it is waited for
+        only for `LOST_FACTOR` times the longest recent boot, and at least as long as it may need to report
+        that there is no work. If the queue is empty, one boot is enough: the machine has probably looked
+        already, and the next job should not wait for it. The machine itself runs on.
+        """
         local = self.local
         asked_at = status.answer.asked_at
         longest = max(LOST_SECONDS, local.target.proof_seconds or local.target.fizzle_seconds)
@@ -207,7 +216,12 @@ class CountedQueue(DemandSource):
         return self.spares.apply(status, expected, replacement, now, is_fit=self.local.fitness is Fitness.FIT)
 
     def _with_jobs(self, status: TargetStatus) -> TargetStatus:
-        """Return the status with what the queue says: open while jobs need machines, even in a back-off."""
+        """Return the status with what the queue says: open while jobs need machines, even in a back-off.
+
+        A back-off has one of two causes. If jobs are set aside, machines have missed those, and any jobs
+        above them are served as usual. If none are, machines have failed, and only a probe may start,
+        whatever the count.
+        """
         target = status.target
         waiting = status.answer.waiting
         self._retries.note(status)

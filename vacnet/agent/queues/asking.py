@@ -32,10 +32,12 @@ RETRY_SECONDS = 60.0
 """A command that keeps failing is run less and less often, down to once in this time."""
 RETRY_PERIODS = 4
 """All other factories together check whether it works again once in this many times `work_seconds`."""
-GAP_SECONDS_MIN, GAP_SECONDS_FAILING = 1.0, 5.0
+GAP_SECONDS_MIN = 1.0
 """However often a hook wakes the target, a factory asks only once in this time."""
 GAP_SECONDS_COLD = 0.1
 """The same for a queue that reports a new job itself, while the target has no machine."""
+GAP_SECONDS_FAILING = 5.0
+"""The same for a hook, after the command has failed."""
 AGAIN_SECONDS = 2.0
 """After a wake, a factory asks again at doubling intervals while jobs are counted: a new job may be hidden
 behind one that was just taken, and `work_seconds` may be long."""
@@ -172,6 +174,13 @@ class QueueWatch(msgspec.Struct):
         return True
 
     def _has_turn(self, target: Target, factory: str, reports: Collection[TargetReport], now: float) -> bool:
+        """Return whether this factory's place in line lets it poll now.
+
+        All factories sort the same rows, so they agree on the line without a message. The first polls each
+        time. The second does so only when the first is overdue, counted from its last answer or from when it
+        became first. After a failure, the first tries again at doubling intervals, and each other factory so
+        seldom that their number does not add to the load.
+        """
         able = (report for report in reports if report.live and report.row.asking is not Asking.NO_COMMAND)
         line = heapq.nsmallest(2, able, key=partial(_place_in_line, target))
         first = line[0].factory if line else ""

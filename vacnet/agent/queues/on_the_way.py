@@ -26,8 +26,10 @@ COPIES_SECONDS = 0.25
 """Copies of one answer may give times this far apart, because they travel as ages."""
 USUAL_SECONDS = 30.0
 """What counts as a usual boot until machines have shown theirs."""
-STILL_BOOTS, STILL_FACTOR = 2.0, 4.0
-"""If the count has not fallen for so many usual boots, one more machine tries; each next, so much later."""
+STILL_BOOTS = 2.0
+"""If the count has not fallen for so many usual boots, one more machine tries."""
+STILL_FACTOR = 4.0
+"""Each further one waits so many times as long."""
 TRIES_MAX = 4
 """After so many, the wait grows no more."""
 RETURN_SECONDS = 30.0
@@ -156,7 +158,14 @@ class OnTheWay(msgspec.Struct):
             self._try_once_more()
 
     def _read_change(self, last: QueueAnswer, jobs_unproven: int) -> None:
-        """Forget the machines that the change in the count, or their age, shows to have reached the queue."""
+        """Forget the machines that the change in the count, or their age, shows to have reached the queue.
+
+        Three things remove starts from those that are booting, oldest first. Machines with a verdict have
+        surely arrived. The further jobs that `BootTime` says were taken are put down to machines that are old
+        enough. And a machine that is older than any boot is taken to have arrived unseen, while a new job
+        came. If that is a guess, because the count has not fallen as far, it is remembered: a nowork then
+        shows that the boot time was too short.
+        """
         answer = self.answer
         booting = self._booting
         boot_time = self.boot_time

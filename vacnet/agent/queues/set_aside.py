@@ -103,7 +103,14 @@ class Retries(msgspec.Struct):
         self._set_aside_since = min(self._set_aside_since, status.answer.at) if are_counted else math.inf
 
     def review(self, status: TargetStatus, nowork_at: float) -> int:
-        """Update `is_due` after an answer; return how many jobs to release."""
+        """Update `is_due` after an answer; return how many jobs to release.
+
+        The pause after a miss is as long as jobs had been set aside before it, so it doubles with each retry
+        that fails, up to `backoff_max_seconds`. Jobs are released once a retry has had time to fail and be
+        reported, and machines have found work instead. Each release is `RELEASED_PER_JOB` times the one
+        before, so a wrong verdict on many jobs is undone in a few steps, and a right one costs a few
+        machines.
+        """
         target = status.target
         now = status.answer.at
         pause = min(target.backoff_max_seconds, max(0.0, nowork_at - self._set_aside_since))
