@@ -19,7 +19,7 @@ pytestmark = pytest.mark.engine("journald")
 # It stays until its input ends, because journald looks up a sender's unit after it has got the line.
 FACTORY = """
 import socket, sys
-print("the factory's own line", flush=True)
+print("factory.started", flush=True)
 socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(
     b"VACNET_TARGET=shop\\nMESSAGE=a customer's data\\n", "/run/systemd/journal/socket"
 )
@@ -52,5 +52,5 @@ def test_the_archive_has_the_factorys_log_without_the_output_of_workers(unit, tm
             subprocess.run([*inside, *COMMAND[:3], *words, "--config", tmp_path / "etc"], check=True)
     with tarfile.open(tmp_path / "report.tar.gz") as archive:
         text = archive.extractfile("report/journal.txt").read().decode()
-    assert "the factory's own line" in text
+    assert "factory.started" in text
     assert "customer" not in text
