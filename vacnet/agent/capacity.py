@@ -1,6 +1,14 @@
 """The targets of this host, and how much room their machines, claims and reservations leave.
 
-Free room is computed each time, so no counter can go wrong.
+Room is an amount of processors, memory, disk and GPUs. It is computed each time, so no counter can go wrong:
+
+    whole      what the settings offer
+    unclaimed  the whole, less machines and their epilogs
+    free       that, less what other targets hold
+
+A target holds room that it has *claimed* (it is about to start), *kept* (small machines end, and are not
+replaced), *awaited* (machines were asked to leave) or *vacated* (for a successor). Room may be held before it
+is free, so what is free can be below zero. It differs from target to target, because some may pass others.
 """
 
 from __future__ import annotations
@@ -141,7 +149,8 @@ class ScheduledTarget(msgspec.Struct):
 
     def resume(self, now: float) -> None:
         """Begin again from the rows, because what was learned from them may have caused the bug."""
-        self.resume_at, self.space = math.inf, new_space_target(self.local, self.claim.factory, now)
+        self.resume_at = math.inf
+        self.space = new_space_target(self.local, self.claim.factory, now)
 
     def switch_queue(self, host: Host, rules: Rules, now: float) -> bool:
         """Begin or cease to ask its queue; return whether that is a change."""
@@ -329,7 +338,11 @@ class Capacity(msgspec.Struct):
     ) -> tuple[int, int]:
         """Return the processors and machines of a target's claim and room that `own` has to leave free.
 
-        Whichever room was kept or asked for first goes first. Otherwise each would wait for the other.
+        A claim is always respected. Of other room, whichever was kept or asked for first goes first.
+        Otherwise each would wait for the other. A target in its time slice passes kept room too.
+
+        A claim, kept room and awaited room are usually for the same machines, so the largest counts and not
+        their sum. The number of machines is needed because GPUs go by machine.
         """
         asked_at = math.inf if own is None or own.awaited.asked_at is None else own.awaited.asked_at
         processors = target.processors_claimed
@@ -350,7 +363,11 @@ class Capacity(msgspec.Struct):
         return processors, max(1, machines)
 
     def _with_superslot(self, own: ScheduledTarget | None, taker: Target, processors: int, now: float) -> int:
-        """Return the processors, with a new superslot if the taker could not join those of the others."""
+        """Return the processors, with a new superslot if the taker could not join those of the others.
+
+        Free processors in a superslot that the taker cannot use are of no help to it, and `own` could begin
+        another such superslot. In both cases, a whole superslot must stay free beside the useless processors.
+        """
         if own is not None and own.definition.is_long_running:
             return processors
         blocked = sum(slot.useless_to(taker, now) for slot in self.superslots(taker, now))
@@ -372,7 +389,7 @@ class Capacity(msgspec.Struct):
         return placement.without(self.whole(), (*taken, *self.epilogs.values()))
 
     def free(self, now: float, *, except_target: str = "") -> Resources:
-        """Return what machines and claims leave free; claims for `except_target` are ignored."""
+        """Return what machines and other targets leave to `except_target`; without one, what nobody holds."""
         unclaimed = self.unclaimed(now)
         own = self.targets.get(except_target)
         free = placement.without(unclaimed, self._claimed(except_target, now))

@@ -33,7 +33,7 @@ UNFIT = (
     Rule.TARGET_NOT_MADE,
     Rule.LOCAL_SUSPECT,
 )
-"""The constraints that last until something is repaired or released. `api/vetoes.py` says which vetoes do."""
+"""The constraints that last until something is repaired or released. A veto says so in its own row."""
 
 
 def fitness_of(check: StartCheck) -> Fitness:
@@ -45,7 +45,12 @@ def fitness_of(check: StartCheck) -> Fitness:
 
 
 def announce_need(capacity: Capacity, only_elsewhere: Collection[str]) -> None:
-    """Put into each row how little the other targets need this host, also those that it does not have."""
+    """Put into each row how little the other targets need this host, also those that it does not have.
+
+    Each other target adds the part of the host that it could not use even if the host were empty: 0 if it
+    could fill it, and 1 if it cannot run here. Hosts with a high sum are filled first, which leaves those
+    with GPUs or much memory to the targets that need them.
+    """
     whole = capacity.whole()
     unusable = dict.fromkeys(only_elsewhere, 1.0)
     for name, target in capacity.targets.items():

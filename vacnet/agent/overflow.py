@@ -42,7 +42,12 @@ class HeldBack(enum.Enum):
 
 
 class _Waiting(msgspec.Struct):
-    """For how long machines have been missing."""
+    """For how long machines have been missing.
+
+    The missing machines are a line, first in and first out, of which only the length is seen. A rise joins
+    the back with its time, and a fall is taken from the front. Those that have waited for the whole delay
+    need no time any more, so `overdue` and `recent` always add up to the last number.
+    """
 
     overdue: int = 0
     recent: deque[tuple[float, int]] = msgspec.field(default_factory=deque)
@@ -54,7 +59,7 @@ class _Waiting(msgspec.Struct):
         self._missing = missing
         if more > 0:
             self.recent.append((now, more))
-        self.overdue += min(0, more)
+        self.overdue += min(0, more)  # below zero, the rest comes off the oldest of `recent`
         while self.recent and (self.overdue < 0 or self.recent[0][0] <= overdue_before):
             at, machines = self.recent.popleft()
             self.overdue += machines
@@ -66,7 +71,9 @@ class _Waiting(msgspec.Struct):
 class _Booting(msgspec.Struct):
     """The counted jobs that machines in reserve were started for, and that have not left the count since.
 
-    Demand goes by the boot time of the own hosts, so it takes a slow cloud server for lost.
+    Demand goes by the boot time of the own hosts, so it takes a slow cloud server for lost. Here, each start
+    in reserve adds its jobs, and each fall of the count is taken to be theirs. There are never more than wait
+    or than those machines could take, and all are forgotten if no machine has started for `BOOT_SECONDS`.
     """
 
     jobs: int = 0

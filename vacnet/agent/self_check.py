@@ -1,5 +1,14 @@
 """What a target's machines have shown about this host: whether it is in doubt, or even suspect.
 
+There are three stages, each of which needs more evidence and costs the host more:
+
+- *Doubted*: any failure. The host only goes last in line, so a mistake costs nothing.
+- *Singled out*: jobs fail here in a row, and other hosts do well. The host pauses briefly between trials.
+- *Suspect*: so many *strikes* in a row that chance hardly explains them. The host pauses for long.
+
+Strikes are taken to be independent, so machines that ran side by side, and may have had the same bad batch of
+jobs, are one strike. For the same reason, only a machine that began after the trouble can clear the host.
+
 `decide.host_failures` has the comparisons with other hosts, and `fitness` what follows for decisions.
 """
 
@@ -150,7 +159,11 @@ class SelfCheck(msgspec.Struct):
     def review(
         self, target: Target, machines: int, others: Callable[[], Sequence[TargetReport]], now: float
     ) -> None:
-        """Compare this host, which has so many machines of the target, with the others."""
+        """Compare this host, which has so many machines of the target, with the others.
+
+        A suspicion begins or is renewed only by a new strike, never because the other hosts' rates have
+        moved. Strikes during its pause are from machines that were already running, and do not extend it.
+        """
         failed = self.failed_jobs
         self.cause = (
             cause_of(failed, self._struck_at, others(), now) if failed.outnumber(machines) else Cause.JOBS
@@ -186,6 +199,9 @@ class SelfCheck(msgspec.Struct):
         self, machines: Iterable[OwnMachine], error_at: float | None, until: float = math.inf
     ) -> float:
         """Return when the machines created between the failures and `until` will have passed their trial.
+
+        That is infinity while it cannot be foreseen, and minus infinity if no machine is on trial. After an
+        error in booting, finding work is enough. After failed jobs, one job must outlive them.
 
         Without a strike, a trial is short even if the jobs that failed had run for days.
         """

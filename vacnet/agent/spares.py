@@ -95,7 +95,11 @@ class Spares(msgspec.Struct):
     # --- starting ---------------------------------------------------------------------------------------
 
     def allowed(self, target: ScheduledTarget) -> int:
-        """Return how many more spare machines the space has room and share for; 0 if none can start here."""
+        """Return how many more spare machines the space has room and share for; 0 if none can start here.
+
+        A spare machine does no work yet, so it comes after all that does: it gets only the processors that
+        would still be free if every other target started all that it may, and none beside kept room.
+        """
         status = target.space.status
         definition = target.definition
         if (
@@ -127,7 +131,11 @@ class Spares(msgspec.Struct):
         return startable(target, self.space_processors) * target.definition.min_processors if fits else 0
 
     def _share(self, target: ScheduledTarget, with_work: list[ScheduledTarget], size: int) -> int:
-        """Return how many more fit into its share. Busy machines may also use what other targets leave."""
+        """Return how many more fit into its share. Busy machines may also use what other targets leave.
+
+        So there are two limits. The spare machines alone must fit into its share among all targets (`own`),
+        and all its machines into its share among the targets that have work now (`left`).
+        """
         work = size * self.capacity.host.settings.weight
         shares = sum(one.definition.target_share for one in self.capacity.targets.values() if one.has_share)
         own = self.space_capacity * target.definition.target_share / shares
@@ -141,7 +149,11 @@ class Spares(msgspec.Struct):
     # --- stopping ---------------------------------------------------------------------------------------
 
     def review(self, target: ScheduledTarget) -> Iterator[StopMachine]:
-        """Stop this host's idle machines of a target that are not needed."""
+        """Stop this host's idle machines of a target that are not needed.
+
+        Those that are unwanted here, replaced or unable to take jobs go at once. A mere surplus must last
+        for `SURPLUS_SECONDS`. During a rollout, its plan says which machines go instead.
+        """
         if not (idle := idle_machines(target)):
             target.surplus_since = math.inf
             return
@@ -179,7 +191,11 @@ class Spares(msgspec.Struct):
         return any(one.reservation.processors for one in self.capacity.targets.values() if one is not target)
 
     def _is_replaced(self, target: ScheduledTarget, machine: OwnMachine) -> bool:
-        """Cease to count on a machine whose time gets too short for a job; return whether it should go."""
+        """Cease to count on a machine whose time gets too short for a job; return whether it should go.
+
+        It ceases to count one handover before its wait is over. That starts a successor, and the old machine
+        can still take a job while the new one boots.
+        """
         life = machine.deadline_at - machine.created_at
         may_wait = max(life - target.definition.min_wallclock_seconds, WAIT_PART * life)
         handover = min(HANDOVER_SECONDS, may_wait / 4)
@@ -191,6 +207,7 @@ class Spares(msgspec.Struct):
         return self._has_passed(machine.replaced_at + handover)
 
     def _has_missed_jobs(self, target: ScheduledTarget, machine: OwnMachine) -> bool:
+        """Return whether jobs have waited beside a machine for longer than it may need to take one."""
         if not machine.jobs:
             return False
         status = target.space.status

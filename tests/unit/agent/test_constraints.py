@@ -1,4 +1,4 @@
-"""Why a target cannot start here: too large for the host, or without a CernVM-FS repository."""
+"""Which constraint keeps a target from starting a machine here, and how it is explained."""
 
 from random import Random
 
@@ -6,7 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
+from tests.unit.agent.one_host import NOW, PROBLEM, OneHost, make_machine, make_target, set_status
 from vacnet.agent.agent import Agent
+from vacnet.agent.constraints import CONSTRAINTS, Blocked
 from vacnet.agent.events import (
     AgentSettings,
     HostChanged,
@@ -22,10 +24,15 @@ from vacnet.agent.events import (
     Woke,
 )
 from vacnet.agent.host_facts import EVERY_TARGET, HostFacts
+from vacnet.agent.overflow import Overflow
 from vacnet.api.rules import Rule
 from vacnet.config.engines import Model
 from vacnet.config.model import Target
+from vacnet.decide.host_failures import TRIAL_SECONDS, Cause, FailedJobs, LocalBackOff, Suspicion
 from vacnet.decide.placement import Resources, fits
+from vacnet.decide.rollout import Replacement
+from vacnet.decide.target_status import Claim
+from vacnet.gossip.rows import Hold
 from vacnet.problems import Problem
 from vacnet.view.why import why_of
 
@@ -210,11 +217,14 @@ def test_a_quota_that_is_used_up_is_the_reason_and_a_largest_size_is_kept():
     started, reason = _first_start(
         HostFacts(blocked={Rule.QUOTA_USED_UP: {"t": Problem("test.broken", "QUOTA")}})
     )
-    assert (started, reason.rule, reason.words) == ([], "quota.used-up", "QUOTA")
+    assert started == []
+    assert reason.rule == "quota.used-up"
+    assert reason.words == "QUOTA"
     started, reason = _first_start(
         HostFacts(blocked={Rule.QUOTA_UNKNOWN: {EVERY_TARGET: Problem("test.broken", "WHY")}})
     )
-    assert (started, reason.rule) == ([], "quota.unknown")
+    assert started == []
+    assert reason.rule == "quota.unknown"
     assert _first_start(HostFacts(processors_max={"t": 4}))[0] == [4]
     assert _first_start(HostFacts())[0] == [8]
 
@@ -232,5 +242,199 @@ def test_no_more_machines_are_starting_than_allowed_for_all_targets_together():
             agent.handle(MachineStarted(uuid := starting.pop(0)), now)
             agent.handle(MachineProved(uuid), now)
     reason = why_of(agent, "a", 120.0).reason
-    assert (max(counts), counts[-1], reason.rule) == (5, 5, Rule.CLOUD_BUILDING)
+    assert max(counts) == 5
+    assert counts[-1] == 5
+    assert reason.rule == Rule.CLOUD_BUILDING
     wording.check(reason.words)
+
+
+# --- the first unmet constraint -----------------------------------------------------------------------------
+
+
+def _set(owner, **fields):
+    for name, value in fields.items():
+        setattr(owner, name, value)
+
+
+CAUSES = {
+    Rule.TARGET_BUG: lambda host: host["t"].pause_after_bug(NOW),
+    Rule.SHARE_NONE: lambda host: _set(host["t"], offered=False),
+    Rule.HOLD_SPACE: lambda host: _set(host["t"].local, hold=Hold(number=1, held=True)),
+    Rule.HOLD_HERE: lambda host: host.report(holds={"t": "held"}),
+    Rule.HOST_VETO: lambda host: host.report(draining="new fans"),
+    Rule.ENGINE_AWAY: lambda host: host.report(engines_away={host["t"].definition.machine_model: PROBLEM}),
+    Rule.FIT_NEVER: lambda host: host["t"].local.define(make_target(size=9)),
+    Rule.FILES_AWAY: lambda host: host.report(blocked={Rule.FILES_AWAY: {"t": PROBLEM}}),
+    Rule.OVERFLOW_RESERVE: lambda host: _set(host["t"].space, overflow=Overflow(60)),
+    Rule.TIME_SHORT: lambda host: host.report(deadline_at=NOW + 1),
+    Rule.FIT_NONE: lambda host: host.fill("t", 8),
+}
+
+
+@pytest.mark.parametrize("rule", CAUSES)
+def test_a_cause_is_named_by_its_rule(rule):
+    host = OneHost()
+    assert host.check().first_unmet() is None
+    CAUSES[rule](host)
+    assert host.check().first_unmet() is rule
+
+
+@pytest.mark.parametrize("rule", [rule for rule, test in CONSTRAINTS.items() if isinstance(test, Blocked)])
+def test_the_daemon_can_block_one_target_and_leave_the_others(rule):
+    host = OneHost(make_target("t"), make_target("other"))
+    host.report(blocked={rule: {"t": PROBLEM}})
+    assert host.check("t").first_unmet() is rule
+    assert host.check("other").first_unmet() is None
+
+
+def test_missing_files_do_not_stop_a_rollout_from_trying():
+    host = OneHost()
+    host.report(blocked={Rule.FILES_AWAY: {"t": PROBLEM}})
+    host["t"].rollout.follow_space(Replacement(outdated=1), NOW)
+    assert host.check().first_unmet() is None
+
+
+def _jobs_fail_only_here(local):
+    local.self_check.cause = Cause.HOST
+    local.self_check.failed_jobs = FailedJobs(
+        count=2, since=NOW - 100, last_at=NOW - 10, longest_seconds=HOUR
+    )
+
+
+PAUSES = {
+    "not made": (Rule.TARGET_NOT_MADE, lambda local: local.drop("m", "no image", 10, NOW - 10)),
+    "suspect": (Rule.LOCAL_SUSPECT, lambda local: _set(local.self_check, suspicion=Suspicion(1, 0.0, NOW))),
+    "failed": (
+        Rule.LOCAL_BACK_OFF,
+        lambda local: _set(local, back_off=LocalBackOff(1, NOW), error_at=NOW - 10),
+    ),
+    "no work": (Rule.LOCAL_BACK_OFF, lambda local: _set(local, back_off=LocalBackOff(1, NOW, no_work=True))),
+    "jobs failed": (Rule.LOCAL_BACK_OFF, _jobs_fail_only_here),
+    "emptied": (Rule.LOCAL_DRAINED, lambda local: _set(local, emptied_until=NOW)),
+}
+"""Each ends at `NOW`."""
+
+
+@pytest.mark.parametrize("case", PAUSES)
+def test_a_pause_ends_at_its_time(case):
+    rule, pause = PAUSES[case]
+    host = OneHost()
+    pause(host["t"].local)
+    assert host.check(now=NOW - 1).first_unmet() is rule
+    assert host.check(now=NOW).first_unmet() is None
+
+
+@pytest.mark.parametrize("case", ["suspect", "failed", "no work", "jobs failed"])
+def test_after_a_pause_one_machine_is_tried_before_more_start(case):
+    rule, pause = PAUSES[case]
+    host = OneHost()
+    pause(host["t"].local)
+    host.run("t")
+    assert host.check().first_unmet() is rule
+
+
+def test_long_after_a_pause_machines_start_together():
+    host = OneHost()
+    _set(host["t"].local, back_off=LocalBackOff(1, NOW - TRIAL_SECONDS), error_at=NOW - TRIAL_SECONDS - 10)
+    host.run("t")
+    assert host.check().first_unmet() is None
+
+
+def test_a_host_without_failures_does_not_wait_for_its_first_machine():
+    host = OneHost()
+    host["t"].local.back_off = LocalBackOff(0, NOW - 1)
+    host.run("t")
+    assert host.check().first_unmet() is None
+
+
+@pytest.mark.parametrize(
+    ("cap", "unmet"), [(0, None), (3, None), (2, Rule.CAP_FACTORY), (1, Rule.CAP_FACTORY)]
+)
+def test_two_machines_reach_a_cap_of_two_on_this_host(cap, unmet):
+    host = OneHost(make_target(max_machines_per_factory=cap))
+    host.fill("t", 2)
+    assert host.check().first_unmet() is unmet
+
+
+RIVAL = Claim("rival", 0, NOW + 30, 2)
+
+
+@pytest.mark.parametrize(
+    ("cap", "status", "is_reached"),
+    [
+        ({"max_machines_running": 2}, {"machines_running": 1}, False),
+        ({"max_machines_running": 2}, {"machines_running": 2}, True),
+        ({"max_machines_running": 2}, {"machines_running": 1, "claims": (RIVAL,)}, True),
+        ({"max_processors_running": 8}, {"processors": 6}, False),
+        ({"max_processors_running": 8}, {"processors": 7}, True),
+    ],
+    ids=["one is left", "none is left", "a rival has claimed it", "room for one", "room for half of one"],
+)
+def test_a_cap_of_the_space_must_leave_a_whole_machine(cap, status, is_reached):
+    host = OneHost(make_target(size=2, **cap))
+    set_status(host["t"], **status)
+    assert host.check().first_unmet() is (Rule.CAP_SPACE if is_reached else None)
+
+
+def test_a_cap_of_the_space_must_leave_the_size_that_was_claimed():
+    host = OneHost(make_target(max_processors=4, max_processors_running=8))
+    set_status(host["t"], processors=5)
+    host["t"].claim.claim(host["t"].status, 4, 1, NOW, alone=False)
+    assert host.check().first_unmet() is Rule.CAP_SPACE
+
+
+@pytest.mark.parametrize(
+    ("options", "running", "unmet"),
+    [
+        pytest.param({}, 6, None, id="there is other room"),
+        pytest.param({}, 7, Rule.ROOM_EPILOG, id="it has the last room"),
+        pytest.param({"size": 2}, 7, Rule.FIT_NONE, id="its room would not be enough"),
+        pytest.param({"max_machines_per_factory": 1}, 0, Rule.ROOM_EPILOG, id="it has the last place"),
+        pytest.param({"max_machines_per_factory": 2}, 0, None, id="there is another place"),
+    ],
+)
+def test_an_epilog_is_the_reason_only_if_its_end_allows_a_start(options, running, unmet):
+    host = OneHost(make_target("t", **options), make_target("other"))
+    host.fill("other", running)
+    host.capacity.epilogs["ended"] = make_machine(host["t"].definition, processors=1).allocation
+    assert host.check().first_unmet() is unmet
+
+
+@pytest.mark.parametrize(("until", "unmet"), [(NOW + 1, Rule.ROOM_EPILOG), (NOW, None)])
+def test_a_probe_lets_other_targets_choose_first_after_its_epilog(until, unmet):
+    host = OneHost()
+    host["t"].others_first_until = until
+    assert host.check().first_unmet() is unmet
+
+
+@pytest.mark.parametrize(
+    ("holder", "how", "running", "unmet"),
+    [
+        pytest.param("t", "awaited", 5, Rule.ROOM_AWAITED, id="machines leave for it"),
+        pytest.param("t", "awaited", 4, None, id="they have left"),
+        pytest.param("t", "reservation", 5, Rule.ROOM_FILLING, id="room is kept for it"),
+        pytest.param("t", "reservation", 4, None, id="that room is complete"),
+        pytest.param("other", "reservation", 4, Rule.ROOM_KEPT, id="its room is kept for another"),
+        pytest.param("other", "reservation", 5, Rule.FIT_NONE, id="that room would not be enough"),
+        pytest.param("other", "reservation", 0, None, id="there is room for both"),
+    ],
+)
+def test_kept_room_is_the_reason_only_while_it_makes_the_difference(holder, how, running, unmet):
+    host = OneHost(make_target("t", 4), make_target("other"))
+    host.fill("other", running)
+    getattr(host[holder], how).processors = 4
+    assert host.check().first_unmet() is unmet
+
+
+def test_room_that_another_target_has_claimed_is_simply_taken():
+    host = OneHost(make_target("t"), make_target("other", 8))
+    host["other"].claim.claim(host["other"].status, 8, 1, NOW, alone=False)
+    assert host.check().first_unmet() is Rule.FIT_NONE
+
+
+def test_a_superslot_is_the_reason_if_it_has_the_only_free_processors():
+    host = OneHost(
+        make_target("t"), make_target("other", min_wallclock_seconds=60), processors_per_superslot=8
+    )
+    host.run("other", deadline_at=NOW + HOUR)
+    assert host.check().first_unmet() is Rule.ROOM_SUPERSLOT

@@ -21,7 +21,8 @@ from vacnet.agent.events import (
     Woke,
 )
 from vacnet.agent.host_facts import HostFacts
-from vacnet.agent.readiness import SETTLE_SECONDS, Host
+from vacnet.agent.readiness import SETTLE_SECONDS, STALL_SECONDS, Host
+from vacnet.api.rules import Rule
 from vacnet.api.vetoes import Veto
 from vacnet.gossip import constants
 from vacnet.gossip.membership import MetMember, PeerContact
@@ -280,3 +281,108 @@ def test_of_all_texts_about_a_host_only_the_reasons_of_the_admin_get_into_its_no
     assert "SECRET" not in repr(row)
     assert row.flags & Flags.TROUBLE
     wording.check(row.note)
+
+
+@pytest.mark.parametrize(
+    ("free", "before", "is_short"),
+    [(100, False, False), (99, False, True), (109, True, True), (110, True, False)],
+    ids=["at the limit", "below it", "within the margin", "beyond the margin"],
+)
+@pytest.mark.parametrize(("veto", "name"), [(Veto.MEMORY, "memory"), (Veto.DISK, "disk")])
+def test_a_shortage_begins_below_its_limit_and_ends_a_tenth_above(veto, name, free, before, is_short):
+    host = _host({f"{name}_free_bytes": free}, **{f"{name}_free_bytes_min": 100})
+    assert _vetoes(host, before=[veto] * before) == [veto] * is_short
+
+
+@pytest.mark.parametrize(("deadline_at", "vetoes"), [(None, []), (NOW + 1, []), (NOW, [Veto.DEADLINE])])
+def test_the_veto_of_a_deadline_begins_at_its_time(deadline_at, vetoes):
+    assert _vetoes(_host({"deadline_at": deadline_at})) == vetoes
+
+
+def test_a_conflict_ends_when_the_namesake_has_been_quiet_for_long_enough():
+    host = _host({})
+    host.note_conflict("twin", NOW)
+    host.update(PeerContact(0, None), NOW)
+    assert host.is_conflicted
+    assert host.wake_at == NOW + constants.CONFLICT_SECONDS
+    host.update(PeerContact(0, None), host.wake_at)
+    assert not host.is_conflicted
+
+
+@pytest.mark.parametrize(
+    ("contact", "seconds", "is_settling"),
+    [
+        pytest.param(PeerContact(0, None), 0, False, id="it expects nobody"),
+        pytest.param(PeerContact(0, None, missing=True), SETTLE_SECONDS - 1, True, id="a peer is missing"),
+        pytest.param(PeerContact(0, None, met=["f2"]), SETTLE_SECONDS - 1, True, id="it has met another"),
+        pytest.param(PeerContact(0, None, missing=True), SETTLE_SECONDS, False, id="nobody has answered"),
+        pytest.param(PeerContact(1, None), 3600, True, id="a peer is live, but there was no sync"),
+        pytest.param(PeerContact(1, NOW - 1), 0, True, id="the sync was before a stall"),
+        pytest.param(PeerContact(1, NOW), 0, False, id="it has synced"),
+    ],
+)
+def test_a_factory_settles_until_it_knows_what_the_others_do(contact, seconds, is_settling):
+    host = _host({})
+    host.update(contact, NOW + seconds)
+    assert host.is_settling is is_settling
+
+
+@pytest.mark.parametrize(
+    ("missing", "seconds", "is_isolated"),
+    [(True, SETTLE_SECONDS, True), (True, 0, False), (False, SETTLE_SECONDS, False)],
+    ids=["a peer is missing", "it is still listening", "it expects nobody"],
+)
+def test_a_factory_is_isolated_once_it_has_listened_in_vain(missing, seconds, is_isolated):
+    host = _host({})
+    host.update(PeerContact(0, None, missing=missing), NOW + seconds)
+    assert host.is_isolated is is_isolated
+
+
+@pytest.mark.parametrize(("seconds", "settles"), [(STALL_SECONDS, False), (STALL_SECONDS + 1, True)])
+def test_beside_a_live_peer_a_factory_settles_again_after_a_stall(seconds, settles):
+    host = _host({})
+    contact = PeerContact(1, NOW)
+    host.update(contact, NOW)
+    assert host.stalled(seconds, NOW + 60) is settles
+    host.update(contact, NOW + 60)
+    assert host.is_settling is settles
+
+
+@pytest.mark.parametrize(
+    ("facts", "is_routine"),
+    [
+        pytest.param({"load": 1.0}, True, id="a new load"),
+        pytest.param({}, False, id="no new measurement"),
+        pytest.param({"load": 99.0}, False, id="a load beyond its limit"),
+        pytest.param({"load": 1.0, "draining": "new fans"}, False, id="an order"),
+    ],
+)
+def test_only_measurements_that_cross_no_limit_are_routine(facts, is_routine):
+    assert _host({}).set_facts(HostFacts(**facts)) is is_routine
+
+
+@pytest.mark.parametrize(
+    ("delay", "free", "total", "announced", "in_reserve"),
+    [(0, 3, 8, 3, 0), (0, -2, 8, 0, 0), (60, 3, 5, 0, 3)],
+    ids=["usually", "overfull", "in reserve"],
+)
+def test_a_row_offers_only_processors_that_any_target_may_get(delay, free, total, announced, in_reserve):
+    row = _host({}, overflow_after_seconds=delay).row(b"", free)
+    assert row.processors_total == total
+    assert row.processors_free == announced
+    assert row.processors_in_reserve == in_reserve
+
+
+@pytest.mark.parametrize(
+    ("facts", "do_leave"),
+    [
+        pytest.param({"draining": "new fans"}, True, id="a drain"),
+        pytest.param({"blocked": {Rule.HEALTH_FAILED: {"": Problem("t.t", "fails")}}}, True, id="its check"),
+        pytest.param({"vetoes": {Veto.SETTINGS: Problem("t.t", "a typing error")}}, False, id="bad settings"),
+        pytest.param({"load": 99.0}, False, id="a high load"),
+    ],
+)
+def test_workers_leave_only_a_host_on_which_the_admin_wants_no_job_begun(facts, do_leave):
+    host = _host(facts)
+    assert _vetoes(host)
+    assert bool(host.why_workers_leave) is do_leave
