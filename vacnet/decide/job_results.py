@@ -2,6 +2,10 @@
 
 The results are compared in *rounds*, so that an outage counts against both sides alike. A round ends when it
 has lasted `ROUND_SECONDS` and both sides have tried jobs in it.
+
+The model is that each job fails by chance, at a rate that may differ from round to round, but that is the
+same for both versions if the new one is good. The new one is *worse* if its rate is above a margin, and if
+chance hardly explains that. The test is repeated after every round, which is why its limit is so strict.
 """
 
 from __future__ import annotations
@@ -19,8 +23,10 @@ ROUNDS_KEPT = 60
 ROUNDS_EXCUSED = 2
 """One side may be seen to suffer first when an outage begins, and last when it ends."""
 RECENT_ROUNDS = 3
-SURE, LIKELY = 12.0, 3.0
-"""Limits for `_surprise`. By chance, they are reached about once in a million times, and once in 100."""
+SURE = 12.0
+"""By chance, `_surprise` reaches this about once in a million times."""
+LIKELY = 3.0
+"""And this about once in 100."""
 MARGIN = 0.05
 """New workers may fail this part of their jobs more than old ones, and half as many again."""
 ALL_FAILED_JOBS = 10
@@ -73,14 +79,18 @@ class Comparison(msgspec.Struct):
     """The jobs that old workers began between the first and the latest failure of the new ones."""
 
     def add(self, new: Attempts, old: Attempts, now: float) -> None:
-        """Take the attempts since the last call."""
+        """Take the attempts since the last call.
+
+        The verdict changes only at the end of a round, and leaves out the worst `ROUNDS_EXCUSED`.
+        """
         if new.failed:
             self.failed_at = now
             if self._first_failure_at == math.inf:
                 self._first_failure_at = now
                 self._old_before_failure = self.total.old
         if not self._open.new_tried and now >= self._opened_at + ROUND_SECONDS:
-            self._open, self._opened_at = Round(), now  # those of the old workers were too early
+            self._open = Round()  # those of the old workers were too early
+            self._opened_at = now
         self.total = Round(self.total.new + new, self.total.old + old)
         if now < self.failed_at + ROUND_SECONDS:
             self._old_begun_meanwhile = (self.total.old - self._old_before_failure).begun
@@ -130,7 +140,12 @@ class Comparison(msgspec.Struct):
 
 
 def _surprise(rounds: Sequence[Round]) -> float:
-    """Return the log-likelihood ratio of a G-test for more failures in new workers; 0 within the margin."""
+    """Return the log-likelihood ratio of a G-test for more failures in new workers; 0 within the margin.
+
+    It says how much better two rates of failure explain the results than one pooled rate does. The old
+    workers' rate is averaged as if they had had the new workers' jobs in each round, so it does not matter
+    which side was busier during an outage.
+    """
     if not rounds:
         return 0.0
     tried = sum(one.new_tried for one in rounds)
@@ -145,4 +160,5 @@ def _surprise(rounds: Sequence[Round]) -> float:
 
 
 def _divergence(seen: float, assumed: float) -> float:
+    """Return the Kullback-Leibler divergence of two rates: the evidence of one job against `assumed`."""
     return sum(p * math.log(p / q) for p, q in ((seen, assumed), (1 - seen, 1 - assumed)) if p > 0)

@@ -1,6 +1,9 @@
 """How far the space is with replacing a target's outdated machines, and whether that has stopped.
 
 Only long-running workers and spare machines are replaced. `agent/long_running/plan.py` sets the pace.
+
+No host leads a rollout, and a stop is not stored: each host adds up the rows of all live ones, and comes to
+the same verdict. A stop therefore ends when its failures are withdrawn, or outweighed by passes.
 """
 
 from __future__ import annotations

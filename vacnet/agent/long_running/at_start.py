@@ -1,4 +1,9 @@
-"""Counts this host's part of the workers at a rollout's start, from which `plan` takes the floor."""
+"""Counts this host's part of the workers at a rollout's start, from which `plan` takes the floor.
+
+The count is the workers from before the start that still serve, plus those that the rollout has sent away.
+Replacing a worker therefore leaves the floor where it is. A worker that is lost in another way, as in a
+drain, is in neither number: the floor falls, and the rollout does not wait for a worker that cannot return.
+"""
 
 from __future__ import annotations
 

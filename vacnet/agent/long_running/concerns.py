@@ -24,8 +24,10 @@ CHECK_LAG_SECONDS = 10.0
 """The old workers' checks may fail so much later in the same outage, beyond the pause between two checks."""
 UNCHECKED_SECONDS = 300.0
 """For so long the first verdict of a health check is awaited."""
-TURNS, JOBS_MIN = 4, 20
+TURNS = 4
 """Brokers serve idle workers in turn. One has been passed over if the others took so many jobs each."""
+JOBS_MIN = 20
+"""And at least so many together."""
 LULL_SECONDS = 60.0
 """A worker waits for its turn at a job, unless the old ones have taken none for so long."""
 FAILURES_MIN = 3
@@ -91,7 +93,12 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
         return self.jobs_wait and not self.space.old_leave_jobs
 
     def fault_at(self, worker: OwnMachine, concern: Concern, since: float, old_jobs_before: int) -> float:
-        """Return when a suspicion becomes a fault."""
+        """Return when a suspicion becomes a fault.
+
+        Failed jobs need no patience, because their comparison has taken its time. A failed check waits until
+        the old workers' next checks would show an outage. A worker that is silent or idle may only be slow to
+        start, so it gets twice the time that the old ones took.
+        """
         target = worker.definition
         old = self.space.old
         if concern is Concern.FAILED_JOBS:
@@ -104,7 +111,12 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
         return since + max(PATIENCE_SECONDS, target.fizzle_seconds, start_seconds)
 
     def unproven(self, worker: OwnMachine) -> Concern:
-        """Return what has yet to be seen before a worker may pass."""
+        """Return what has yet to be seen before a worker may pass.
+
+        Age alone proves little, so a worker waits for evidence that is likely to come: the verdict of its
+        check, a comparison that is still open, or its version's first success. It does not wait for what
+        cannot come: results that it does not report, jobs on a quiet queue, or successes where all jobs fail.
+        """
         if self._awaits_check(worker):
             return Concern.HEALTH
         comparison = self.space.comparison

@@ -1,4 +1,9 @@
-"""Collects what old and new workers do, on this host and in the space. `trials` draws the conclusions."""
+"""Collects what old and new workers do, on this host and in the space. `concerns` draws the conclusions.
+
+Workers report counters, and so does each host in its row. At both levels only the increase between two
+readings is used, and the first reading of something that was already running is only a baseline. So a lost
+reading loses nothing, and a restart counts nothing twice.
+"""
 
 from __future__ import annotations
 

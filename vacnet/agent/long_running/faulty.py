@@ -1,4 +1,8 @@
-"""Chooses the stuck or unhealthy worker that this host replaces, if it is this host's turn."""
+"""Chooses the stuck or unhealthy worker that this host replaces, if it is this host's turn.
+
+The cause may be outside the workers, so the space replaces one at a time (`workers/replacements.py`). The
+turn goes to the host that has waited longest since its last one, which all hosts can tell from the rows.
+"""
 
 from __future__ import annotations
 

@@ -41,7 +41,10 @@ class Idle(msgspec.Struct):
         self.is_wary = (self.is_wary or has_regretted) and answer.at < self._used_at + target.idle_seconds
 
     def count(self, status: TargetStatus) -> int:
-        """Return how many of the workers seem to have no job, and are above the minimum."""
+        """Return how many of the workers seem to have no job, and are above the minimum.
+
+        The queue counts jobs, not workers. That jobs share a worker is known only if all report.
+        """
         if self._last is None or not self._is_empty:
             return 0
         busy = self._last.held  # at worst, each job has a worker of its own
@@ -57,7 +60,11 @@ class Idle(msgspec.Struct):
 
 
 class StartUp(msgspec.Struct):
-    """The time from the start of a target's first worker, while jobs wait, until it takes one."""
+    """The time from the start of a target's first worker, while jobs wait, until it takes one.
+
+    That is what a worker costs if it gives way and has to come back. Only a first worker can be timed,
+    because the queue does not say who took a job. It is assumed to have done so halfway between two polls.
+    """
 
     seconds: float | None = None
     """None until that has been seen."""

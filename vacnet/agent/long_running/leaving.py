@@ -192,7 +192,11 @@ class Leaving(msgspec.Struct):
         return [self._ask(machine, UNHEALTHY if machine.activity.is_unhealthy else STUCK)]
 
     def _is_old(self, machine: OwnMachine, *, retires: bool) -> bool:
-        """Return whether a worker is near a deadline. The built-in one kills nothing, so it can wait."""
+        """Return whether a worker is near a deadline. The built-in one kills nothing, so it can wait.
+
+        It waits while the plan retires nobody, and for up to one more life while the worker is busy. Each
+        time is spread by a lot that is drawn from the worker's UUID, so it is the same at every look.
+        """
         chance = tickets.lot(machine.uuid) % LOTS / LOTS
 
         def shortly_before(deadline_at: float) -> float:

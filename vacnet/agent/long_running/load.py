@@ -65,7 +65,12 @@ class Reading(msgspec.Struct, frozen=True):
 
 
 class Need(msgspec.Struct):
-    """The slots that the jobs need now."""
+    """The slots that the jobs need now.
+
+    That is all slots but the untried ones, plus one for each waiting job. A count says nothing about how long
+    its jobs take, so the need is approached under a *ceiling* that doubles in steps: short jobs are gone
+    before many workers have started, and long ones are reached in a logarithmic number of steps.
+    """
 
     slots: int = 0
     is_settled: bool = True
@@ -139,6 +144,7 @@ class Need(msgspec.Struct):
         self._count_untried(reading, taken, rise=answer.waiting - last.waiting)
 
     def _count_untried(self, reading: Reading, taken: int, rise: int) -> None:
+        """Without a count of running jobs, each job that is seen to be taken uses up one untried slot."""
         untried = self._untried - taken
         if reading.is_exact:
             untried = reading.slots - reading.held - self._written_off
@@ -184,7 +190,11 @@ class Need(msgspec.Struct):
 
 
 class Keep(msgspec.Struct):
-    """The slots that stay: the most that were in use lately, and those that no step down has reached yet."""
+    """The slots that stay: the most that were in use lately, and those that no step down has reached yet.
+
+    A queue that looks empty may be one whose workers just keep up. So each step down is an experiment: the
+    steps begin small, and if jobs have to wait soon after one, use is remembered for longer.
+    """
 
     slots: int = 0
     patience: int = 1

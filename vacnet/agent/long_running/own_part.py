@@ -1,6 +1,8 @@
 """This host's part of the machines that the space gives up.
 
-Hosts go in a fixed order, so that together they give up no more than is planned.
+Hosts go in a fixed order, so that together they give up no more than is planned. Each host works out
+from the rows what those ahead of it will give up, and takes the rest. That needs no message, but assumes
+that all have the same rows.
 """
 
 from __future__ import annotations

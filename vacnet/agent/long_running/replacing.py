@@ -32,7 +32,10 @@ class Replacing(msgspec.Struct):
     """When the next look is needed."""
 
     def review(self) -> bool:
-        """Add up the rows of all hosts; return whether the sums have changed."""
+        """Add up the rows of all hosts; return whether the sums have changed.
+
+        The sums are taken twice: the first decide the phase, whose steps may change this host's own row.
+        """
         target = self.target
         own = self.target.rollout
         if target.demand.kind is DemandKind.UNANSWERED:  # workers most likely lack their broker too

@@ -1,4 +1,9 @@
-"""Workers on silent hosts. They may still run, so they count towards the minimum and the caps for a while."""
+"""Workers on silent hosts. They may still run, so they count towards the minimum and the caps for a while.
+
+A host that has been silent for less than `SILENT_SECONDS` is assumed to be restarting its factory. After
+that, the minimum is started elsewhere. Its workers then leave the caps only as far as the minimum needs,
+because a cap protects something that they may still be using.
+"""
 
 from __future__ import annotations
 

@@ -50,7 +50,11 @@ class _Room(msgspec.Struct):
 
 
 def groups_to_vacate(check: StartCheck, outdated: Sequence[OwnMachine]) -> Iterator[list[OwnMachine]]:
-    """Yield, for one replacement after another, the machines that have to go for it."""
+    """Yield, for one replacement after another, the machines that have to go for it.
+
+    It begins with the room as it will be when the present vacancies are filled. What a group frees beyond its
+    own replacement is left for the next.
+    """
     target = check.target
     leaving = [one for one in target.rollout.vacancies.machines if one.unfinished]
     room = _Room(check, check.free, tickets.processors_left(target.space.status, ())).without(leaving)
