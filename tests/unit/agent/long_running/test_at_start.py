@@ -2,6 +2,8 @@
 
 import pytest
 
+from tests.unit.agent.long_running.builders import cases, worker
+from tests.unit.agent.small_space import NOW
 from vacnet.agent.long_running.at_start import RESUME_SECONDS, AtStart
 from vacnet.decide.rollout import RolloutStart
 
@@ -34,3 +36,18 @@ def test_only_changes_are_saved_and_so_is_the_end(at_start):
     at_start.follow(b"new", 100.0 + RESUME_SECONDS, is_active=False)
     assert [one.start for one in at_start.save("app", vacating=0)] == [None]
     assert list(at_start.save("app", vacating=0)) == []
+
+
+@pytest.mark.parametrize(
+    ("machine", "counted"),
+    **cases(
+        from_before_the_start=(worker(age=1), 4),
+        from_before_and_leaving=(worker(age=1, leave_by=NOW), 3),
+        a_successor=(worker(age=0), 3),
+        a_successor_that_leaves=(worker(age=0, leave_by=NOW), 2),
+    ),
+)
+def test_earlier_workers_count_while_they_serve_and_replaced_ones_while_their_successors_do(machine, counted):
+    at_start = AtStart()
+    at_start.restore(RolloutStart(b"new", began_at=NOW, replaced=3))
+    assert at_start.count([machine]) == counted

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.unit.agent.long_running.builders import NEW, OLD, cases, worker
 from tests.unit.agent.long_running.site import FIXED, LAST, Site
-from tests.unit.agent.small_space import BACK_OFF, NOW, make_row, make_status, running
+from tests.unit.agent.small_space import BACK_OFF, NOW, make_outcome, make_row, make_status, running
 from vacnet.agent.demand_source import Situation, TakeOver
 from vacnet.agent.long_running.demand import ADOPTED, count_as_worker, counts_all_running
 from vacnet.decide.backoff import WindowState
@@ -89,6 +89,7 @@ def test_a_factory_has_started_workers_for_an_answer_until_a_later_one_comes(sec
     site = Site()
     site.hear(LAST)
     site.answer(waiting=3)
+    site.hear(LAST, starts=1)
     assert not site.space.source.has_started(LAST)
     site.hear(LAST, 1)
     site.wait(seconds)
@@ -309,3 +310,69 @@ def test_a_worker_has_the_slots_that_it_was_started_with_until_it_is_asked_to_le
     machine = worker(replace(NEW, jobs_per_processor=3), processors=2, leave_by=leave_by)
     count_as_worker(machine)
     assert machine.jobs == slots
+
+
+def test_an_exit_without_an_error_is_no_crash():
+    site = Site()
+    (exited,) = site.add(age=10)
+    site.answer(waiting=0, running=1)
+    assert not site.space.source.judge_end(exited, make_outcome(200), list, NOW).ran_jobs
+
+
+def test_a_host_that_comes_back_has_no_workers_that_have_yet_to_take_a_job():
+    site = Site()
+    site.hear(LAST, 1, **SILENT)
+    site.answer(waiting=1)
+    site.hear(LAST, 2)
+    for _ in range(2):
+        site.wait(1)
+        site.answer(waiting=1)
+    assert site.target.demand.wanted == 1
+
+
+def test_busy_workers_are_not_spare():
+    site = site_of(3)
+    site.keep(2)
+    assert site.target.demand.spare == 1
+
+
+@pytest.mark.parametrize(
+    ("each", "leaving", "is_sure"),
+    **cases(a_small_one_leaves=(1, 1, True), large_ones_stay=(4, 0, True), a_large_one_leaves=(4, 1, False)),
+)
+def test_the_count_of_running_jobs_is_exact_unless_a_leaver_may_hold_several(each, leaving, is_sure):
+    site = site_of(2, jobs_per_processor=each)
+    for machine in site.add(leaving):
+        site.local.ask_to_leave(machine, NOW)
+    site.answer(running=leaving, has_moved=True)
+    assert site.target.demand.surely_idle == (2 if is_sure else 0)
+
+
+def test_a_worker_that_is_still_being_created_has_not_failed_to_take_a_job():
+    site = Site()
+    site.answer(waiting=1)
+    site.add(age=0, started_at=None)
+    for _ in range(4):
+        site.wait(10)
+        site.answer(waiting=1)
+    assert not site.target.demand.stands_still
+
+
+def test_the_queue_is_asked_sooner_while_workers_are_being_added():
+    site = site_of(work_seconds=20)
+    site.answer(waiting=100)
+    assert site.local.queue.due == NOW + 4
+
+
+def test_a_host_without_workers_is_not_doubted_for_those_of_another():
+    site = Site()
+    site.hear(LAST, 1)
+    for _ in range(4):
+        site.answer(waiting=1, running=0)
+        site.wait(10)
+    assert site.target.demand.stands_still
+    assert site.local.self_check.doubted_until < NOW
+
+
+def test_no_slots_move_from_the_reserve_while_the_queue_does_not_answer():
+    assert leavers(site_of(2), slots_to_move=1) == 0

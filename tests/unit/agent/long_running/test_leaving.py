@@ -246,7 +246,12 @@ def test_a_worker_leaves_at_its_built_in_age_when_it_is_idle(hours, activity, le
 def test_a_worker_that_was_busy_at_its_built_in_age_is_looked_at_again_after_some_minutes():
     site = site_with_an_old_worker(9, activity=busy())
     site.ask()
-    assert 300 <= site.due <= 600
+    due = site.due
+    assert 300 <= due <= 600
+    site.wait(5)
+    site.keep(1)
+    site.ask()
+    assert site.due == pytest.approx(due - 5)
 
 
 def test_no_worker_leaves_for_its_built_in_age_during_a_rollout_or_at_once_after_it():
@@ -308,4 +313,16 @@ def test_the_host_ahead_gives_up_its_surplus_first():
     site.add(2)
     site.hear(FIRST, 2)
     site.keep(1)
+    assert reasons(site) == [leaving.NOT_NEEDED]
+
+
+def test_a_busy_worker_leaves_the_reserve_once_an_own_host_has_had_room_for_a_minute():
+    site = Site(overflow_after_seconds=60)
+    site.add(activity=busy())
+    site.hear(LAST, can_start=1, processors_possible=1)
+    site.keep(1)
+    assert reasons(site) == []
+    for _ in range(6):
+        site.wait(10)
+        site.keep(1)
     assert reasons(site) == [leaving.NOT_NEEDED]

@@ -18,6 +18,7 @@ from vacnet.decide.host_order import Fitness
 from vacnet.decide.rollout import Replacement
 
 SILENT = {"factory_row": {"silent_seconds": 1000}}
+KEPT = replace(FIXED, name="kept", min_machines_running=1)
 
 
 def site_with(minimum, *others, **settings):
@@ -83,6 +84,13 @@ def test_a_host_takes_over_from_a_crowded_or_doubted_one(minimum, here, first, e
     site.add(here)
     site.hear(FIRST, **first)
     assert taking_over(site) is expected
+
+
+def test_one_crowded_host_among_others_is_enough_to_take_over():
+    site = site_with(3)
+    site.hear(FIRST, 2)
+    site.hear(LAST, 1)
+    assert taking_over(site) is TakeOver.FROM_CROWDED
 
 
 @pytest.mark.parametrize(
@@ -151,3 +159,12 @@ def test_of_several_hosts_whose_minimums_are_in_the_way_only_the_first_moves_its
     site.hear(other, target="large", processors_possible=4)
     move_out_of_the_way(site["large"], site.capacity, NOW)
     assert (site.local.self_check.doubted_until > NOW) is moves
+
+
+def test_a_target_without_a_minimum_is_not_moved():
+    site = site_with(0, make_target("large", min_processors=4, max_processors=4), KEPT, processors=4)
+    site.add(1)
+    site.add(1, KEPT)
+    site.hear(LAST, processors_possible=1)
+    move_out_of_the_way(site["large"], site.capacity, NOW)
+    assert site.local.self_check.doubted_until < NOW

@@ -188,7 +188,7 @@ def test_a_successor_whose_job_succeeds_has_passed_and_has_lasted_after_two_minu
     assert host.row.succeeded == 1
     assert host.review(119) == 1
     assert not host.row.has_lasted
-    host.review(1)
+    assert host.review(1) == math.inf
     assert host.row.has_lasted
 
 

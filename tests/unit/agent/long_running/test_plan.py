@@ -227,6 +227,10 @@ def test_all_vacated_room_is_filled_again_even_beyond_the_batch():
     assert plan_for(0, outdated=9, slots_vacated=3).start == 3
 
 
+def test_a_version_whose_jobs_succeed_is_replaced_by_a_quarter_of_the_workers_at_the_start():
+    assert plan_for(16, current=2, outdated=11, at_start=16, succeeded=2).vacate.slots == 4
+
+
 def test_the_last_batch_is_only_as_large_as_the_outdated_workers():
     planned = plan_for(20, outdated=1, current=19, has_lasted=True)
     assert planned.start == 1

@@ -159,3 +159,25 @@ def test_a_rollout_is_stalled_if_this_host_cannot_make_room_and_none_is_coming(o
 @pytest.mark.parametrize("processors", [4, 5], ids=["can vacate", "has room"])
 def test_a_host_that_can_go_on_is_not_stalled(processors):
     assert full_site(processors=processors).rollout.vacancies.stalled_since == math.inf
+
+
+OLD_SPARE = replace(OLD, idle_seconds=0, spare_machines=1)
+SPARE = {"waits": True, "age": 0}
+
+
+@pytest.mark.parametrize(
+    ("definition", "fields", "is_chosen"),
+    **cases(
+        a_worker_that_is_being_created=(OLD, {"started_at": None}, True),
+        a_new_worker=(None, {}, False),
+        an_idle_spare=(OLD_SPARE, SPARE, True),
+        a_spare_that_is_being_created=(OLD_SPARE, {**SPARE, "started_at": None}, False),
+        a_spare_that_is_being_stopped=(OLD_SPARE, {**SPARE, "leave_by": NOW}, False),
+    ),
+)
+def test_only_outdated_machines_that_can_be_asked_vacate(definition, fields, is_chosen):
+    site = Site(replace(FIXED, min_machines_running=5), processors=1)
+    (machine,) = site.add(1, definition, **fields)
+    site.rollout.vacancies.waits_since = NOW - 10
+    chosen = Replacing(site.target, site.capacity, NOW).vacate(Plan(vacate=Size(1, 1)))
+    assert chosen == [machine] * is_chosen
