@@ -49,6 +49,7 @@ def test_a_scheduler_without_a_minimum_is_reported(command):
         "rq worker --with-scheduler",
         "huey_consumer shop.huey --no-periodic",
         "huey_consumer -n shop.huey",
+        "huey_consumer shop.huey -qnw4",
         "taskiq worker shop:broker",
     ],
 )

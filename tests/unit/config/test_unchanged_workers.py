@@ -9,6 +9,7 @@ from tests.builders import make_settings
 from tests.unit.config import test_pipe
 from tests.unit.config.test_settings import SPACE, read
 from vacnet.config.engines import Model
+from vacnet.config.libraries.kinds import QueueKind
 from vacnet.config.model import Proof
 from vacnet.config.queue import QUEUE, Sentinels, Service
 from vacnet.config.show import effective
@@ -30,7 +31,7 @@ def refusal(lines):
     assert parsed.settings is None
     (problem,) = parsed.problems
     assert "hunter2" not in str(problem)
-    wording.check(problem)
+    wording.check(problem, hide=[", ".join(QueueKind)])  # so that a new kind changes no recording
     return problem
 
 
@@ -82,7 +83,7 @@ BAD_VALUES = {
     "signal that kills": "stop_signal = 'SIGKILL'",
     "queue as text": "queue = 'redis://:hunter2@broker'",
     "no kind": "queue = { url = 'redis://:hunter2@broker' }",
-    "unknown kind": "queue = { kind = 'huey', url = 'redis://:hunter2@broker' }",
+    "unknown kind": "queue = { kind = 'abacus', url = 'redis://:hunter2@broker' }",
     "key of another kind": "queue = { kind = 'rq', url = 'redis://broker', token = 'hunter2' }",
     "other broker": "queue = { kind = 'rq', url = 'amqp://:hunter2@broker' }",
     "unsupported broker": "queue = { kind = 'celery', url = 'sqs://key:hunter2@' }",

@@ -23,7 +23,7 @@ _WORKER_SYNTAX = Syntax(
 _POOL_SYNTAX = Syntax(switches=_SWITCHES, options="-u/--url -n/--num-workers")
 _FIXED_NAME = Problem(
     "queue.fixed-name",
-    "RQ refuses a second worker with the same --name, so this one can neither get help nor be replaced",
+    "RQ refuses a second worker with the same --name, so no other worker or replacement can start beside it",
     "remove that flag, or use --name ${VACNET_MACHINE_NAME}",
 )
 

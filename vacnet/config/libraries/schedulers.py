@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from vacnet.config.command_line import Command
+from vacnet.config.command_line import Command, Syntax
 from vacnet.config.libraries.kinds import LIBRARIES
 from vacnet.config.libraries.library import Scheduler
 
 _BEAT = rf"(?:(?:{'|'.join(LIBRARIES)}).?|\b)beat\b"
+_HUEY = Syntax(switches="-C -f -n/--no-periodic -q -S -v", abbreviates=True)
 
 
 def find_scheduler(commands: Iterable[Command]) -> Scheduler | None:
@@ -28,6 +29,6 @@ def _read_other(command: Command) -> Scheduler | None:
     if command.after("taskiq scheduler", "periodiq") is not None:
         return Scheduler()
     words = command.after("huey_consumer", "huey_consumer.py", "run_huey")
-    if words is not None and {"-n", "--no-periodic"}.isdisjoint(words):
+    if words is not None and not _HUEY.parse(words).has("--no-periodic"):
         return Scheduler("add --no-periodic and, if you have periodic tasks, run one consumer without it")
     return None
