@@ -88,6 +88,7 @@ TESTS_OF = {
     "README.md": (*PAGES, *integration("queues/test_image_pages.py")),
     "CONTRIBUTING.md": integration("pages/test_page_rules.py", "pages/test_site.py"),
     "protocol": ("tests/unit/protocol", *integration("observer", "protocol")),
+    "tests/run_all.py": integration("test_selection.py"),
     "tests/wording": ("tests/unit",),
     "tools/__init__.py": TOOLS,
     "tools/bench": TOOLS,

@@ -169,7 +169,10 @@ def commands_in_sentences():
 @pytest.mark.timeout(2400)  # up to two months are simulated, and libvirt is installed
 @pytest.mark.parametrize(
     "month",
-    [pytest.param("{} --set hours=24", id="a day"), pytest.param("{}", id="whole", marks=pytest.mark.fuzz)],
+    [
+        pytest.param("{} --quick --set hours=24", id="a day"),
+        pytest.param("{}", id="whole", marks=pytest.mark.fuzz),
+    ],
 )
 def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts, month):
     machine, host = set_up_from_a_clone(hosts), hosts.second
