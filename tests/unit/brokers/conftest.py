@@ -138,3 +138,10 @@ async def queue():
             return polled
 
         yield make
+
+
+@pytest.fixture(autouse=True)
+def _recorded_usual_names(monkeypatch):
+    """A search asks for the usual queue of each library, so a new library would outdate the replies."""
+    for module in ("rabbitmq", "search"):
+        monkeypatch.setattr(f"vacnet.brokers.{module}.USUAL_NAMES", ("celery", "default"))
