@@ -24,7 +24,12 @@ STRANDED_POLLS = 6
 
 
 class _Backlog(msgspec.Struct):
-    """Jobs that wait at an address that is not in use, since one was last taken there."""
+    """Jobs that wait at an address that is not in use, since one was last taken there.
+
+    Two addresses may be nodes of one cluster, which show the same queue a moment apart. No job has been
+    taken, so such a queue only grows, and neither node can show fewer jobs than the other did one poll ago.
+    If one does, the queues are separate, and after `STRANDED_POLLS` the jobs here count as stranded.
+    """
 
     waiting: int = 0
     waiting_in_use: int = 0
@@ -32,7 +37,6 @@ class _Backlog(msgspec.Struct):
     is_stranded: bool = False
 
     def follow(self, waiting: int, waiting_in_use: int) -> None:
-        # The nodes of a cluster show one queue. While it only grows, none can show less than another did.
         is_separate = waiting_in_use < self.waiting or waiting < self.waiting_in_use
         self.waiting = waiting
         self.waiting_in_use = waiting_in_use

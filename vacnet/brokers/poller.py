@@ -27,7 +27,13 @@ _MANAGEMENT_HANGS = Problem(
 
 
 class Poller:
-    """Stays connected between polls. The queue's variables must be filled in."""
+    """Stays connected between polls. The queue's variables must be filled in.
+
+    A poll must end within `TIMEOUT_SECONDS`, which are divided equally among the attempts that it may need:
+    one on the old connection, which a server or a firewall may have dropped, one on a new connection, and one
+    at the queue's other addresses. A connection that is due for renewal is asked a last time first, because
+    only it knows whether jobs were taken since the last poll.
+    """
 
     def __init__(
         self, queue: Queue, server: Server, ca_file: str, on_change: Callable[[], None] = lambda: None
@@ -76,7 +82,6 @@ class Poller:
         return count
 
     async def _count(self) -> Count:
-        # One more attempt on an old connection, which a server or a firewall may have dropped meanwhile.
         is_old = self._client is not None and not self.problem
         seconds = TIMEOUT_SECONDS / (1 + is_old + self._has_alternatives)
         has_moved = False
@@ -85,7 +90,7 @@ class Poller:
                 count = await self._ask(self._client, seconds)
                 if self._keeps_connection(self._client):
                     return count
-                has_moved = count.has_moved  # only the old connection knows what has happened meanwhile
+                has_moved = count.has_moved
                 await self._client.close()
         self._connected_at = time.monotonic()
         if self._client is None:

@@ -39,7 +39,12 @@ Rows = Sequence[Sequence[object]]
 
 
 class _Pool:
-    """The connections of all targets that log in alike. One is enough, unless queries are slow."""
+    """The connections of all targets that log in alike.
+
+    Each connection costs the server a process, and a count usually takes milliseconds, so the targets take
+    turns on one. A query that has waited `PATIENCE_SECONDS` for its turn takes another connection, up to
+    `CONNECTIONS_MAX`, so that one target's slow query does not make the others time out.
+    """
 
     def __init__(self) -> None:
         self.clients: set[Client] = set()

@@ -44,7 +44,11 @@ class _Snapshot(msgspec.Struct, frozen=True):
         return not (self.held or any(self.lengths.values()))
 
     def has_moved_since(self, old: _Snapshot, *, was_written: bool) -> bool:
-        """Whether more has happened than arrivals, which lengthen a list and leave one end as it was."""
+        """Whether more has happened than arrivals, which lengthen a list and leave one end as it was.
+
+        So a job was taken if workers hold another number of jobs, if the lists were written but have their
+        old lengths, if one is shorter, or if one has new jobs at both ends.
+        """
         ends = ((self.ends[key], old.ends[key]) for key in self.ends.keys() & old.ends.keys())
         return (
             self.held != old.held

@@ -174,7 +174,12 @@ class _Sentinel:
 
 
 class _Watch:
-    """Asks the Sentinels of one master for all connections to it. Ends by itself after the last one."""
+    """Asks the Sentinels of one master for all connections to it. Ends by itself after the last one.
+
+    A Sentinel that was cut off still names the old master, but with an older epoch. So the master is the one
+    with the highest epoch among the last answers, and no majority is needed. Connections to any other are
+    ended. While no Sentinel answers, they are kept.
+    """
 
     def __init__(self, server: Server, sentinels: Sentinels, ca_file: str) -> None:
         self.sentinels = [

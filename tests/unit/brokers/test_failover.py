@@ -51,12 +51,17 @@ async def test_the_second_address_is_counted_until_the_first_is_back(both, first
             pass
 
 
-async def test_an_address_that_was_down_is_not_waited_for(both, first):
+async def test_an_address_that_was_down_is_not_waited_for_while_any_other_answers(
+    first, second, start_redis, queue
+):
+    third = await start_redis()
+    jobs = queue(f"{first.url};{second.url};{third.url}")
     first.stop()
-    await both.count()
+    await jobs.count()
     await first.start()
     first.hang()
-    poll = asyncio.create_task(both.waiting())
+    third.stop()
+    poll = asyncio.create_task(jobs.waiting())
     await eventually(poll.done, "the second address is counted", seconds=3)
     assert poll.result() == 2
 

@@ -101,7 +101,7 @@ async def has_timed_out(redis, poller, clock, seconds):
     clock.advance(seconds)
     await settle()
     redis.resume()
-    return await poll is None
+    return await poll is None and poller.problem.code == "queue.timeout"
 
 
 @pytest.mark.parametrize(
@@ -128,4 +128,3 @@ async def test_a_server_that_has_just_failed_gets_one_attempt_with_all_the_time(
     await poller.count()
     await redis.start()
     assert await has_timed_out(redis, poller, clock, TIMEOUT_SECONDS)
-    assert poller.problem.code == "queue.timeout"

@@ -15,6 +15,7 @@ from tools.waiting import eventually
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.agent.workers.news import QueueCounters
 from vacnet.brokers.counts import Count
+from vacnet.brokers.rabbitmq import RabbitClient
 from vacnet.brokers.search import find_queues
 
 QUICK_STATISTICS = {"collect_statistics_interval": 100} | {
@@ -104,6 +105,20 @@ async def test_a_connection_that_is_lost_during_a_poll_costs_no_count(rabbit, pl
     rabbit.disconnect()
     rabbit.resume()
     assert await poll == 0
+
+
+async def test_a_connection_that_is_lost_during_a_declaration_is_a_failure(rabbit, plain):
+    await rabbit.publish("jobs")
+    queue = plain().target.queue
+    client = RabbitClient(queue, queue.servers()[0], "")
+    await client.count()
+    rabbit.hang()
+    count = asyncio.create_task(client.count())
+    await eventually(lambda: rabbit.held)
+    rabbit.disconnect()
+    (error,) = await asyncio.gather(count, return_exceptions=True)
+    await client.close()
+    assert isinstance(error, ConnectionError)
 
 
 async def test_a_broker_that_hangs_times_out(rabbit, plain, clock):

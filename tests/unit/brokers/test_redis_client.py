@@ -6,7 +6,9 @@ import pytest
 
 from tests.unit.brokers.replay import check_wording
 from vacnet.brokers.counts import Count
+from vacnet.brokers.redis_client import RedisClient
 from vacnet.brokers.redis_summaries import UNREAD_SECONDS
+from vacnet.config.queue import QUEUE
 
 ARRIVES = ("LPUSH", "jobs", "new")
 IS_TAKEN = ("RPOP", "jobs")
@@ -153,6 +155,18 @@ async def test_a_queue_that_keeps_failing_hears_only_once_that_the_server_answer
     await redis.run("FLUSHALL")
     await good.announced()
     assert bad.announcements == 1
+
+
+@pytest.mark.parametrize(("generation", "reports"), [(0, 0), (1, 1)], ids=["before the count", "after it"])
+async def test_a_gap_in_the_servers_reports_matters_only_after_the_last_count(redis, generation, reports):
+    changes = []
+    queue = QUEUE({"kind": "list", "url": redis.url, "name": "jobs"})
+    client = RedisClient(queue, queue.servers()[0], "", lambda: changes.append(None))
+    await client.count()
+    client.note_gap(generation)
+    client.note_gap(generation)
+    await client.close()
+    assert len(changes) == reports
 
 
 # --- ages -------------------------------------------------------------------------------------------

@@ -126,6 +126,18 @@ async def test_a_caller_that_gives_up_fails_those_who_would_wait_behind_it(redis
     assert isinstance(other.exception(), TimeoutError)
 
 
+async def test_a_caller_that_gives_up_when_its_reply_has_come_keeps_the_connection(redis, pipeline):
+    async def ask_and_cancel_the_other():
+        await pipeline.run(0, LENGTH)
+        other.cancel()
+
+    first = asyncio.create_task(ask_and_cancel_the_other())
+    other = asyncio.create_task(pipeline.run(0, LENGTH))
+    await together(first, other)
+    await pipeline.run(0, LENGTH)
+    assert redis.accepted == 1
+
+
 # --- the connection ---------------------------------------------------------------------------------
 
 

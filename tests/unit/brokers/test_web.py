@@ -75,6 +75,14 @@ async def test_a_user_in_the_address_logs_in_but_not_together_with_a_token(count
     assert [one.headers["authorization"] for one in server.requests] == ["Basic bWU6YS9i"]
 
 
+async def test_a_server_with_tls_is_trusted_through_ca_file(queue, certificate):
+    async with serving(says(as_json(3)), certificate.for_server()) as server:
+        jobs = queue(server.url(), "http")
+        assert await jobs.failure() == "tls.untrusted"
+        jobs.ca_file = str(certificate.path)
+        assert await jobs.waiting() == 3
+
+
 BAD_ANSWERS = {
     "forbidden": (answer(b"hunter2", "403 Forbidden"), "queue.wrong-password"),
     "redirect": (answer(b"", "302 Found", Location="/hunter2"), "queue.status"),
