@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from tests.integration.examples.site import Site
-from tests.integration.queues.brokers import PASSWORD
+from tests.integration.queues.brokers import PASSWORD, make_certificate
 from tests.unit.brokers.postgresql_replay import Postgresql, RealServers
 from tests.unit.brokers.replay import REAL, REPLAYED, Recording, check_wording
 from tools.waiting import eventually
@@ -282,6 +282,14 @@ async def test_ca_file_is_trusted_without_sslrootcert(server, ask, certificate):
     jobs = ask(f"{server.url}?sslmode=verify-full")
     jobs.ca_file = str(certificate.path)
     assert await jobs.waiting() == 1
+
+
+async def test_sslrootcert_replaces_the_other_authorities(server, ask, certificate, tmp_path):
+    server.tls = certificate.for_server()
+    other, _ = make_certificate(tmp_path)
+    jobs = ask(f"{server.url}?sslmode=verify-ca&sslrootcert={other}")
+    jobs.ca_file = str(certificate.path)
+    assert await jobs.failure() == "tls.untrusted"
 
 
 async def test_a_client_certificate_is_presented(server, ask, certificate):
