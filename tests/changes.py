@@ -69,7 +69,7 @@ TESTS_OF = {
         (
             *("vacnet/__init__.py", "vacnet/command_errors.py", "vacnet/disk.py", "vacnet/exits.py"),
             *("vacnet/outcomes.py", "vacnet/paths.py", "vacnet/problems.py", "vacnet/quantities.py"),
-            *("vacnet/tasks.py", "vacnet/throttle.py"),
+            *("vacnet/passwords.py", "vacnet/tasks.py", "vacnet/throttle.py"),
         ),
         ("tests/unit", *FACTORY),
     ),
