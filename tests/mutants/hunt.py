@@ -14,6 +14,8 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
+from importlib import import_module
+from pathlib import Path
 from types import CodeType, FunctionType
 
 import pytest
@@ -34,6 +36,8 @@ class Hunt:
     def pytest_runtestloop(self, session):
         if session.testsfailed or not session.items:
             pytest.exit("found no quick tests, or could not load them", pytest.ExitCode.USAGE_ERROR)
+        for bug in self.bugs:  # vacnet imports some modules only when they are needed
+            import_module(".".join(bug.path.resolve().relative_to(Path.cwd()).with_suffix("").parts))
         files = {str(bug.path.resolve()) for bug in self.bugs}
         callers, seconds = _survey(session.items, files)
         functions = _loaded_functions(files)
