@@ -4,6 +4,7 @@ A real registry on the engine's own loopback interface stands in for Docker Hub.
 """
 
 import io
+import shutil
 import subprocess
 from contextlib import ExitStack, closing
 
@@ -103,8 +104,9 @@ async def test_a_build_that_was_pushed_under_another_name_stays(host):
     assert await host.origin_after_restart() == "here"
 
 
-async def test_an_image_that_vacnet_pulled_is_updated(host):
+async def test_an_image_that_vacnet_pulled_is_updated_although_the_registry_has_dropped_it(host, root):
     await host.run(ImagePulls.ensure)
+    shutil.rmtree(root / "hub/docker/registry/v2/repositories" / NAME / "_manifests")
     host.publish("newer")
     assert await host.origin_after_restart() == "newer"
 
@@ -113,3 +115,14 @@ async def test_an_image_that_was_pulled_by_hand_is_updated(host):
     host.api.pull(NAME, "latest")
     host.publish("newer")
     assert await host.origin_after_restart() == "newer"
+
+
+async def test_hosts_with_different_stores_agree_on_what_an_image_is(host, make_engine):
+    other = make_engine().address
+    with APIClient(other, version="auto") as api:
+        classic = Host(other, api)
+        classic.build(NAME, "here")
+        host.build(NAME, "here")
+        assert await host.run(ImagePulls.identify) == await classic.run(ImagePulls.identify)
+        host.build(NAME, "changed")
+        assert await host.run(ImagePulls.identify) != await classic.run(ImagePulls.identify)

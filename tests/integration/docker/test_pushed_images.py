@@ -7,10 +7,12 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.engines.containerd_store import ContainerdStoreDaemon
+from tests.engines.dockerd import Daemon
 from tests.engines.loopback import only_loopback
 from tests.engines.network_of import network_of
 from tests.engines.podman import private_podman
-from tests.integration.as_is.engines import APPTAINER, DOCKER, PODMAN, only_on
+from tests.integration.as_is.engines import APPTAINER, CONTAINERD_STORE, DOCKER, PODMAN, only_on
 from tests.integration.docker.conftest import put_image
 from tests.integration.docker.tiny_registry import NAME, Registry
 from tests.unit.cli.conftest import vacnet  # noqa: F401 (a fixture)
@@ -43,11 +45,11 @@ class ImageSite(PushSite):
         return len(self.result["hosts"][1]["warnings"])
 
 
-@pytest.fixture(params=[APPTAINER, DOCKER, PODMAN])
+@pytest.fixture(params=[APPTAINER, DOCKER, CONTAINERD_STORE, PODMAN])
 def site(request, root, vacnet, monkeypatch):  # noqa: F811 (the fixture)
     with ExitStack() as stack:
-        if request.param == "docker":
-            engine = request.getfixturevalue("engine")
+        if kind := {"docker": Daemon, "containerd-store": ContainerdStoreDaemon}.get(request.param):
+            engine = request.getfixturevalue("make_engine")(kind=kind)
             stack.enter_context(network_of(engine.pid))
             socket = engine.address
         else:
@@ -78,6 +80,6 @@ def test_a_private_registry_is_asked_with_the_credentials_of_each_host(site, req
     assert (site.push_image(f"{IMAGE}:1"), site.warnings()) == ({}, 0)
 
 
-@only_on(DOCKER, PODMAN)
+@only_on(DOCKER, CONTAINERD_STORE, PODMAN)
 def test_an_image_that_was_built_on_the_host_needs_no_registry(site):
     assert (site.push_image(put_image(site.socket)), site.warnings()) == ({}, 0)
