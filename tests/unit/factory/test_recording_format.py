@@ -32,6 +32,7 @@ from vacnet.agent.events import (
 from vacnet.agent.host_facts import HostFacts
 from vacnet.api.conditions import TargetProblem
 from vacnet.api.rules import Rule
+from vacnet.api.status import Status
 from vacnet.api.vetoes import Veto
 from vacnet.config.engines import Model
 from vacnet.config.model import Target
@@ -46,7 +47,7 @@ from vacnet.factory.past.recording_format import (
     replay,
     thaw,
 )
-from vacnet.gossip.rows import Flags
+from vacnet.gossip.rows import Flags, RowCondition
 from vacnet.gossip.security import key_id
 from vacnet.problems import Problem
 from vacnet.view.space import view_of
@@ -117,7 +118,9 @@ def recorded() -> tuple[bytes, ...]:
     pair.run(15)
     vetoes = {Veto.DISK: Problem("test.broken", "no files")}
     blocked = {Rule.FILES_AWAY: {"t": TargetProblem("test.missing", "no program", target="t")}}
-    pair.tell("a", HostChanged(HostFacts(draining="new disk", vetoes=vetoes, blocked=blocked)))
+    conditions = (RowCondition("disk", "", Status.WARNING, pair.now),)
+    facts = HostFacts(draining="new disk", vetoes=vetoes, blocked=blocked, conditions=conditions)
+    pair.tell("a", HostChanged(facts))
     pair.tell("a", KeysChanged((("member", OTHER), ("member", SECRET))))
     pair.run(15)
     pair.tell("a", SettingsChanged(AgentSettings(space=SPACE, factory="a", processors=2)))

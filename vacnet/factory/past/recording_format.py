@@ -52,6 +52,7 @@ _ROOMS: Final = (
     "vacnet.agent.",
     "vacnet.api.conditions",
     "vacnet.api.rules",
+    "vacnet.api.status",
     "vacnet.api.vetoes",
     "vacnet.decide.",
     "vacnet.gossip.",
