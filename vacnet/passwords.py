@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import re
 
-_PASSWORD = r'[^\s/:]*:[^\s"]{0,2000}'  # noqa: S105 (a pattern, which is bounded so that it cannot take long)
-LOGIN = rf"(?:{_PASSWORD}|[^\s/]*)@(?!sha256:)"
+_USER_AND_PASSWORD = r'[^\s/:]*:(?:(?!"[,\]}])\S){0,2000}'  # noqa: S105 (a pattern)
+"""It stays within one string of JSON, and is bounded so that it cannot take long."""
+LOGIN = rf"(?:{_USER_AND_PASSWORD}|[^\s/]*)@(?!sha256:)"
 """The pattern of what stands between `://` and the host. In an image's name, `@` begins the digest."""
 
-_ADDRESS = re.compile(rf'(?<=://)(?P<login>{LOGIN})(?P<rest>[^\s",;]*)')
+_ADDRESS = re.compile(rf'(?<=://)(?P<login>{LOGIN})(?P<rest>(?:(?!://)[^\s",;])*)')
+"""The rest ends before a further address, which may have a password of its own."""
 
 
 def without_password(text: str) -> str:

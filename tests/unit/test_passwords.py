@@ -22,7 +22,8 @@ MASKERS = {
 
 @pytest.mark.parametrize("masker", MASKERS)
 @pytest.mark.parametrize(
-    "password", ["xyzzy", "xyzzy/xyzzy", "/xyzzy", "80/xyzzy", "xyzzy@xyzzy", "xyzzy?xyzzy", "xyzzy#xyzzy"]
+    "password",
+    ["xyzzy", "/xyzzy", "80/xyzzy", *(f"xyzzy{signs}xyzzy" for signs in (*"/@?#%'\"", '/"', '@"'))],
 )
 def test_a_password_is_hidden(masker, password):
     assert "xyzzy" not in MASKERS[masker](f"https://user:{password}@host/path")
@@ -34,6 +35,7 @@ def test_a_password_is_hidden(masker, password):
         ("redis://:a/b@host:6379/0", "redis://***@host:6379/0"),
         ("https://token@host/path", "https://***@host/path"),
         ("redis://u:p@one and amqp://u:p@two", "redis://***@one and amqp://***@two"),
+        ("https://token@proxy/get/https://u:p@host", "https://***@proxy/get/https://***@host"),
         ("https://host:8443/pipe?token=a@b", "https://***@***"),
     ],
 )
@@ -47,6 +49,7 @@ def test_the_host_is_still_shown_where_it_is_certain(text, shown):
         "https://host/files/pilot@v1/run.sh",
         "docker://registry:5000/shop@sha256:abc",
         "http://host:80/ failed; write to admin@example.org",
+        '{"url":"http://host:80/","admin":"admin@example.org"}',
     ],
 )
 def test_a_text_without_a_login_is_unchanged(text):

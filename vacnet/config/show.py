@@ -24,6 +24,7 @@ from vacnet.config.settings import HostDefaults
 from vacnet.config.site import Settings
 from vacnet.config.text import PORT_DEFAULT, format_size
 from vacnet.config.values import HIDDEN, Setting
+from vacnet.passwords import without_password
 
 BUILT_IN = "built-in"
 
@@ -78,7 +79,9 @@ def _key_rows(
 def _entry_text(setting: Setting, name: str, value: object) -> str:
     has_secret_name = SECRET_NAME.search(name) and setting.key != "user_data_files"
     is_secret = has_secret_name or any(form.search(str(value)) for form in SECRET_FORMS)
-    return HIDDEN if is_secret else toml_text("", value)
+    if is_secret:
+        return HIDDEN
+    return toml_text("", without_password(value) if isinstance(value, str) else value)
 
 
 def _without_secrets(setting: Setting, value: object) -> object:

@@ -551,6 +551,7 @@ def test_what_may_be_a_token_in_a_command_or_address_is_not_shown():
     [
         ("-----BEGIN PRIVATE KEY-----\\nMIIE\\n-----END PRIVATE KEY-----", HIDDEN),
         ("a token:\\neyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJhIn0.sig", HIDDEN),
+        ("http://user:hunter2@squid:3128", '"http://***@squid:3128"'),
         ("hello", '"hello"'),
     ],
 )
