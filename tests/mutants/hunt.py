@@ -83,7 +83,7 @@ def _survey(tests, files):
         pytest.exit(f"{tests[len(found)].nodeid} fails without any bug", pytest.ExitCode.TESTS_FAILED)
     callers = defaultdict(list)
     for number, (keys, _) in enumerate(found):
-        for key in keys:
+        for key in set(keys):  # generators on one line share a key, and pytest cannot repeat a test
             callers[key].append(number)
     return callers, [seconds for _, seconds in found]
 

@@ -16,9 +16,11 @@ def room(free, wanted, is_held):
 """
 
 
-def plant(folder, test):
-    (folder / "rule.py").write_text(RULE)
-    (folder / "test_rule.py").write_text(f"from rule import room\ndef test_room():\n    assert {test}\n")
+def plant(folder, test, rule=RULE):
+    (folder / "rule.py").write_text(rule)
+    (folder / "test_rule.py").write_text(
+        f"from rule import room\ndef test_room(request):\n    assert {test}\n"
+    )
     return subprocess.run(
         [sys.executable, "-m", "tests.mutants", "rule.py", "--tests", "test_rule.py"],
         cwd=folder,
@@ -43,3 +45,9 @@ def test_a_test_that_always_fails_catches_nothing(tmp_path):
     done = plant(tmp_path, "room(free=4, wanted=2, is_held=False) == 3")
     assert done.returncode != 0
     assert "caught" not in done.stdout
+
+
+def test_a_bug_in_one_of_two_generators_on_a_line_can_be_missed(tmp_path):
+    rule = "def room(sizes):\n    return sum(one for one in sizes) - sum(one > 9 for one in sizes)\n"
+    done = plant(tmp_path, "room([4]) > 0", rule)
+    assert "caught 0 of 1 bugs" in done.stdout
