@@ -13,6 +13,8 @@ from tools.waiting import eventually
 _FIRST_PORT = 20_000
 _PING = b"*1\r\n$4\r\nPING\r\n"
 _PUSHED = "(pushed to connection "
+_DOUBLE = re.compile(rb"(?<=\r\n,)[0-9.e+-]+(?=\r\n)")
+"""Versions of Redis write the same number differently."""
 _VARYING = ("HELLO", "HVALS", "ROLE", "SCAN", "SENTINEL", "SMEMBERS", "SRANDMEMBER")
 """Their replies have ids and times, or no fixed order."""
 
@@ -115,7 +117,9 @@ class Redis(StandIn):
     def essence(self, request, reply):
         if reply.startswith(b"-"):
             return reply.split()[0]
-        return reply[:1] if request.startswith(_VARYING) else reply
+        if request.startswith(_VARYING):
+            return reply[:1]
+        return _DOUBLE.sub(lambda found: b"%r" % float(found[0]), reply)
 
     def is_in_background(self, request):
         return request.startswith(("HELLO", "AUTH", "CLIENT", "SENTINEL"))
