@@ -16,6 +16,7 @@ LOGIN = rf"(?:{_USER_AND_PASSWORD}|[^\s/]*)@(?!sha256:)"
 
 _ADDRESS = re.compile(rf'(?<=://)(?P<login>{LOGIN})(?P<rest>(?:(?!://)[^\s",;])*)')
 """The rest ends before a further address, which may have a password of its own."""
+_LEADING_LOGIN = re.compile(rf"^(?![^\s/:]*://){_USER_AND_PASSWORD}@(?!sha256:)")
 
 
 def without_password(text: str) -> str:
@@ -23,9 +24,14 @@ def without_password(text: str) -> str:
     return _ADDRESS.sub(_hide, text)
 
 
+def without_leading_password(value: str) -> str:
+    """Hide the login of a value that is meant as an address, but lacks its `scheme://`."""
+    return _LEADING_LOGIN.sub("***@", value)
+
+
 def has_password(text: str) -> bool:
-    """Whether a text has an address with a password, and not only with a user."""
-    return any(":" in found["login"] for found in _ADDRESS.finditer(text))
+    """Whether a text has an address with a password: not only a user, or a port and an `@` in its path."""
+    return any(re.match(r"[^:]*:(?![0-9]+/)", found["login"]) for found in _ADDRESS.finditer(text))
 
 
 def _hide(address: re.Match[str]) -> str:

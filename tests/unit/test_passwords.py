@@ -56,9 +56,24 @@ def test_a_text_without_a_login_is_unchanged(text):
     assert without_password(text) == text
 
 
-@pytest.mark.parametrize(("text", "expected"), [("-b amqp://u:a/b@host", True), ("ssh://git@host/a", False)])
-def test_a_user_alone_is_no_password(text, expected):
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [("-b amqp://u:a/b@host", True), ("ssh://git@host/a", False), ("https://host:8443/app@v1", False)],
+)
+def test_a_user_or_a_port_is_no_password(text, expected):
     assert has_password(text) is expected
+
+
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        ("user:xy/zzy@squid:3128", '"***@squid:3128"'),
+        ("admin@example.org", '"admin@example.org"'),
+        ("shop:1@sha256:abc", '"shop:1@sha256:abc"'),
+    ],
+)
+def test_a_refused_value_is_quoted_without_the_password_of_an_address_that_lacks_its_scheme(value, shown):
+    assert show_value(value) == shown
 
 
 def test_a_password_with_a_slash_has_the_digest_that_older_releases_give_it():

@@ -28,7 +28,7 @@ from vacnet.config.options import (
 from vacnet.config.patterns import TARGET_NAME
 from vacnet.config.toml import MergedToml, Path
 from vacnet.config.values import HIDDEN, Check, RefusedError, RefusedPartError
-from vacnet.passwords import without_password
+from vacnet.passwords import without_leading_password, without_password
 
 Values = dict[str, object]
 
@@ -67,7 +67,7 @@ def _without_secrets(value: object, *, in_table: bool) -> object:
 def _mask(text: str) -> str:
     for form in (*SECRET_FORMS, KEY_FORM):
         text = form.sub(HIDDEN, text)
-    return without_password(text)
+    return without_leading_password(without_password(text))
 
 
 def show_value(value: object) -> str:
