@@ -206,7 +206,6 @@ class OwnRollout(msgspec.Struct):
 
     def _review_trial(self, machine: OwnMachine, trial: Trial, look: Look) -> None:
         """Carry out what the table of trials says."""
-        fault_before = trial.fault
         for step in trial.review(machine, look):
             match step:
                 case trials.Step.FILL_VACANCY:
@@ -215,7 +214,7 @@ class OwnRollout(msgspec.Struct):
                 case trials.Step.COUNT_FAULT:
                     self.verdicts.count_fault(trial, look.now)
                 case trials.Step.WITHDRAW_FAULT:
-                    self.verdicts.withdraw_fault(fault_before)
+                    self.verdicts.withdraw_fault(machine.uuid)
         if trial.counts_as_passed:
             self.verdicts.count_pass(machine, trial)
 

@@ -8,8 +8,8 @@ A pass is not the end of the trial: the worker may still be suspected and fail, 
 compare. But it is never *on trial* again, since outdated workers have left for it. So there are three states
 before the pass, and the same three after it.
 
-Each review finds at most one event besides `RUNS`. Events that the table does not list for a state have no
-effect. A trial ends with its machine, which `verdicts` judges.
+A review may find `RUNS` or `RECOVERY`, and then finds one of the other events. Events that the table does not
+list for a state have no effect. A trial ends with its machine, which `verdicts` judges.
 """
 
 from __future__ import annotations
@@ -61,6 +61,8 @@ class Event(enum.Enum):
     """What a review finds."""
 
     RUNS = enum.auto()
+    RECOVERY = enum.auto()
+    """Its fault has cleared. The same review may find another."""
     FAULT = enum.auto()
     """A suspicion has lasted, and the worker has not recovered."""
     SUSPICION = enum.auto()
@@ -101,17 +103,13 @@ TABLE: tuple[Transition, ...] = (
     Transition(State.SUSPECTED, Event.PROOF, State.PASSED),
     Transition(State.SUSPECTED, Event.NO_SUSPICION, State.UNPROVEN),
     Transition(State.SUSPECTED, Event.FAULT, State.FAILED, _COUNT),
-    Transition(State.FAILED, Event.PROOF, State.PASSED, _WITHDRAW),
-    Transition(State.FAILED, Event.NO_SUSPICION, State.UNPROVEN, _WITHDRAW),
-    Transition(State.FAILED, Event.SUSPICION, State.SUSPECTED, _WITHDRAW),
+    Transition(State.FAILED, Event.RECOVERY, State.UNPROVEN, _WITHDRAW),
     Transition(State.PASSED, Event.SUSPICION, State.SUSPECTED_AFTER_PASS),
     Transition(State.PASSED, Event.FAULT, State.FAILED_AFTER_PASS, _COUNT),
     Transition(State.SUSPECTED_AFTER_PASS, Event.PROOF, State.PASSED),
     Transition(State.SUSPECTED_AFTER_PASS, Event.NO_SUSPICION, State.PASSED),
     Transition(State.SUSPECTED_AFTER_PASS, Event.FAULT, State.FAILED_AFTER_PASS, _COUNT),
-    Transition(State.FAILED_AFTER_PASS, Event.PROOF, State.PASSED, _WITHDRAW),
-    Transition(State.FAILED_AFTER_PASS, Event.NO_SUSPICION, State.PASSED, _WITHDRAW),
-    Transition(State.FAILED_AFTER_PASS, Event.SUSPICION, State.SUSPECTED_AFTER_PASS, _WITHDRAW),
+    Transition(State.FAILED_AFTER_PASS, Event.RECOVERY, State.PASSED, _WITHDRAW),
 )
 
 _BY_PAIR: Mapping[tuple[State, Event], Transition] = {(row.state, row.event): row for row in TABLE}
@@ -159,6 +157,8 @@ class Trial(msgspec.Struct):
     def review(self, machine: OwnMachine, look: Look) -> tuple[Step, ...]:
         """Go on to the state that the evidence shows; return the steps to carry out."""
         steps = self._take(Event.RUNS) if machine.running else ()
+        if (fault := self.fault) and is_cleared(machine, fault.concern, fault.results):
+            steps += self._take(Event.RECOVERY)
         return steps + self._take(self._examine(machine, look))
 
     def _take(self, event: Event) -> tuple[Step, ...]:
@@ -170,7 +170,7 @@ class Trial(msgspec.Struct):
     def _examine(self, machine: OwnMachine, look: Look) -> Event:
         """A worker that was asked to leave stays under its suspicion, but neither passes nor fails."""
         self.waits_for = concern = Concern.NONE
-        if (fault := self.fault) and not is_cleared(machine, fault.concern, fault.results):
+        if self.fault:
             return Event.FAULT
         if machine.is_serving and machine.running:
             self._suspect(machine, look)

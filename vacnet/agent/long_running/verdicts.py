@@ -163,8 +163,8 @@ class Verdicts(msgspec.Struct):
     def count_fault(self, trial: Trial, now: float) -> None:
         self._count_failure(trial, Failure(now, is_error=True, fault=trial.fault))
 
-    def withdraw_fault(self, fault: Fault | None) -> None:
-        self._failures = [one for one in self._failures if one.fault is not fault]
+    def withdraw_fault(self, uuid: str) -> None:
+        self._failures = [one for one in self._failures if not (one.fault and one.fault.uuid == uuid)]
 
     def _count_failure(self, trial: Trial | None, failure: Failure) -> None:
         """A machine without a trial may be one whose pass was counted, so it takes a pass away too."""

@@ -5,7 +5,7 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.agent.long_running.builders import NEW, OLD, cases, look, reporting, worker
+from tests.unit.agent.long_running.builders import NEW, OLD, cases, clearly_worse, look, reporting, worker
 from tests.unit.agent.small_space import NOW, PROBING, make_local, make_machine, make_outcome
 from vacnet.agent.long_running.census import Group
 from vacnet.agent.long_running.own_rollout import OwnRollout
@@ -214,6 +214,35 @@ def test_a_successor_that_hangs_stops_the_rollout_until_it_recovers(host):
     host.review()
     assert not host.row.stopped
     assert host.row.fault is Concern.NONE
+
+
+def report_first_a_failed_job(host):
+    """Return a successor whose one report clears its fault, and shows another."""
+    successor = host.start_hanging()
+    successor.activity = reporting(failed=1)
+    host.review(space={"comparison": clearly_worse()})
+    return successor
+
+
+def test_a_fault_that_arises_as_another_clears_takes_its_place(host):
+    report_first_a_failed_job(host)
+    assert host.row.fault is Concern.FAILED_JOBS
+    assert host.row.failed == 1
+
+
+def test_the_rollout_goes_on_when_a_successor_has_recovered_from_two_faults_in_a_row(host):
+    successor = report_first_a_failed_job(host)
+    successor.activity = reporting(succeeded=9, failed=1)
+    host.review()
+    assert not host.row.stopped
+
+
+def test_a_recovery_leaves_the_fault_of_another_successor(host):
+    successor = host.start_hanging()
+    host.start_hanging()
+    successor.activity = reporting(succeeded=1)
+    host.review()
+    assert host.row.failed == 1
 
 
 def test_the_end_of_a_successor_with_a_fault_is_no_second_failure(host):

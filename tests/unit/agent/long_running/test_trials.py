@@ -54,6 +54,7 @@ FAILED = ["unhealthy", "unhealthy"]
         ([*FAILED, "first job"], State.UNPROVEN, WITHDRAW),
         ([*FAILED, "success"], State.PASSED, WITHDRAW),
         (["fails jobs", "recovered, but unhealthy"], State.SUSPECTED, WITHDRAW),
+        ([*FAILED, "fails jobs"], State.FAILED, (*WITHDRAW, *COUNT)),
         (["success", "first job"], State.PASSED, ()),
         (["success", "unhealthy"], State.SUSPECTED_AFTER_PASS, ()),
         (["success", "fails jobs"], State.FAILED_AFTER_PASS, COUNT),
@@ -63,6 +64,7 @@ FAILED = ["unhealthy", "unhealthy"]
         (["success", *FAILED, "success"], State.PASSED, WITHDRAW),
         (["success", *FAILED, "first job"], State.PASSED, WITHDRAW),
         (["success", "fails jobs", "recovered, but unhealthy"], State.SUSPECTED_AFTER_PASS, WITHDRAW),
+        (["success", *FAILED, "fails jobs"], State.FAILED_AFTER_PASS, (*WITHDRAW, *COUNT)),
     ],
     ids=lambda value: "; ".join(value) if isinstance(value, list) else "",
 )
