@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import signal
 import subprocess
 from base64 import b64decode
 
@@ -109,12 +110,17 @@ async def test_events_are_read_only_during_a_rollout_and_count_once(site, report
     host = reporter(app, url=f"{redis.url};{replica.url}")
     machine = host.start_without_sandbox()
     app.submit()
-    assert ((await host.until(machine, done=1)).results, listeners(redis)) == (None, 0)
+    assert (await host.until(machine, done=1)).results is None
+    assert not listeners(redis)
     host.rollout.progress.phase = Phase.REPLACING
     await host.wait(lambda _: listeners(redis) and listeners(replica))
+    replica.process.send_signal(signal.SIGSTOP)  # so that it repeats the event in a later round
     app.submit(FAILS)
-    await host.until(machine, done=2)
-    assert (await host.until(machine)).results == Results(0, 1)
+    await host.until(machine, results=Results(0, 1))
+    replica.process.send_signal(signal.SIGCONT)
+    app.submit()
+    news = await host.wait(lambda news: news.reports[0].results.succeeded)
+    assert news.reports[0].results == Results(1, 1)
     host.rollout.progress.phase = Phase.IDLE
     await host.until(machine, results=None)
     await host.wait(lambda _: not listeners(redis))

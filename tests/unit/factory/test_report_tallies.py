@@ -83,3 +83,46 @@ def test_the_job_of_a_machine_that_was_killed_has_failed():
     tally = Tally("m")
     tally.update([Program("m", "a", 1, 5, 1)])
     assert tally.last_report() == WorkerReport(uuid="m", running=0, done=6, failed=2)
+
+
+ONE_FAILED = Results(failed=1)
+
+
+def tally_of_events(*rounds):
+    """Return the tally after these rounds, each with its time and the results by address."""
+    tally = Tally("m")
+    for now, results in rounds:
+        tally.add_results({"master": None, "replica": None, **results}, now)
+    return tally
+
+
+@pytest.mark.parametrize(
+    ("rounds", "results"),
+    [
+        pytest.param([(0, {})], None, id="no events"),
+        pytest.param([(0, {"master": ONE_FAILED}), (2, {"master": ONE_FAILED})], Results(0, 2), id="two"),
+        pytest.param([(0, {"master": ONE_FAILED, "replica": ONE_FAILED})], ONE_FAILED, id="repeated at once"),
+        pytest.param(
+            [(0, {"master": ONE_FAILED}), (10, {"replica": ONE_FAILED})], ONE_FAILED, id="repeated later"
+        ),
+        pytest.param(
+            [(0, {"master": ONE_FAILED}), (2, {"master": Results(3, 0), "replica": Results(1, 1)})],
+            Results(3, 1),
+            id="the replica stays behind",
+        ),
+        pytest.param(
+            [(0, {"master": Results(50, 1)}), (11, {"replica": ONE_FAILED})],
+            Results(50, 2),
+            id="a failover to an address that missed the earlier ones",
+        ),
+    ],
+)
+def test_an_event_counts_once_whichever_addresses_show_it(rounds, results):
+    assert tally_of_events(*rounds).report(may_be_silent=False).results == results
+
+
+def test_the_events_of_one_rollout_do_not_count_in_the_next():
+    tally = tally_of_events((0, {"master": ONE_FAILED}), (20, {"master": ONE_FAILED}))
+    tally.forget_results()
+    tally.add_results({"master": Results(1, 0)}, 40)
+    assert tally.report(may_be_silent=False).results == Results(1, 0)

@@ -6,6 +6,7 @@ A broker that cannot be read causes no warning here: the polls and `config check
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
@@ -181,6 +182,7 @@ class ReportReader:
         if not readings:
             return WorkersReported(watched.target.name, None)
         may_be_silent = not any(source.reading and source.is_just_back for source in sources)
+        now = time.monotonic()
         before = watched.tallies
         watched.tallies = {}
         reports = []
@@ -189,7 +191,7 @@ class ReportReader:
             if found or uuid in before:
                 tally = watched.tallies[uuid] = before.get(uuid) or Tally(uuid)
                 tally.update(found)
-                tally.add_results([source.take_results(uuid) for source in sources])
+                tally.add_results({place: self._sources[place].take_results(uuid) for place in places}, now)
                 if not watched.is_rolling_out:
                     tally.forget_results()
                 has_ended = uuid in watched.ended

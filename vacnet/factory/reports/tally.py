@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections import deque
+from collections.abc import Collection, Hashable, Mapping
 
 from vacnet.agent.workers.news import Results, WorkerReport
 from vacnet.brokers.workers.programs import Program, add_up
+
+LAG_SECONDS = 10.0
+"""A replica may show an event so much later than its master, or the other way round."""
 
 
 class Tally:
@@ -19,6 +23,11 @@ class Tally:
         self._failed: int | None = None
         self._heard: Results | None = None
         """What events have shown during this rollout."""
+        self._heard_by_address: dict[Hashable, Results] = {}
+        self._heard_lately: deque[tuple[float, Results]] = deque()
+        """The values of `_heard` in the last `LAG_SECONDS`, with their times."""
+        self._heard_long_ago = Results()
+        """Its value before those."""
 
     def update(self, programs: Collection[Program]) -> None:
         """Take all that the broker shows of the machine now."""
@@ -33,13 +42,27 @@ class Tally:
             self._failed = _risen(self._failed, one.failed, last.failed if last else None)
         self._programs = newest or self._programs
 
-    def add_results(self, new: Iterable[Results | None]) -> None:
-        """Take what each address has shown since the last call. A replica repeats its master's events."""
-        if most := max(filter(None, new), key=lambda one: one.succeeded + one.failed, default=None):
-            self._heard = add_up(self._heard, most)
+    def add_results(self, new: Mapping[Hashable, Results | None], now: float) -> None:
+        """Take what each address has shown since the last call.
+
+        A replica repeats its master's events, but not always in the same round. So each address has a sum of
+        its own, and the highest counts. What an address has not shown after `LAG_SECONDS`, it never will, so
+        its sum is raised by that: after a failover, it has to go on where the other has ended.
+        """
+        while self._heard_lately and self._heard_lately[0][0] < now - LAG_SECONDS:
+            _, self._heard_long_ago = self._heard_lately.popleft()
+        for address, results in new.items():
+            if results:
+                before = _highest(self._heard_by_address.get(address), self._heard_long_ago)
+                self._heard_by_address[address] = add_up(before, results)
+                self._heard = _highest(self._heard, self._heard_by_address[address])
+                self._heard_lately.append((now, self._heard))
 
     def forget_results(self) -> None:
         self._heard = None
+        self._heard_by_address.clear()
+        self._heard_lately.clear()
+        self._heard_long_ago = Results()
 
     def report(self, *, may_be_silent: bool) -> WorkerReport:
         heard = [one for one in self._programs.values() if not (one.is_silent or self._are_gone)]
@@ -68,6 +91,10 @@ class Tally:
         running = self.report(may_be_silent=False).running
         done, failed = (None if count is None else count + running for count in (self._done, self._failed))
         return WorkerReport(uuid=self._uuid, running=0, done=done, failed=failed)
+
+
+def _highest(one: Results | None, other: Results) -> Results:
+    return Results(max(one.succeeded, other.succeeded), max(one.failed, other.failed)) if one else other
 
 
 def _risen(total: int | None, now: int | None, before: int | None) -> int | None:
