@@ -393,6 +393,13 @@ def test_a_target_that_is_no_longer_offered_leaves_a_row_that_says_so():
     assert alone.row.gone
 
 
+def test_a_decision_that_changes_nothing_publishes_no_row():
+    alone = Alone(make_target(target_share=0)).run(0, 1)
+    version = alone.agent.gossip.table.me.version
+    assert alone.tell(1, SettingsChanged(alone.agent.settings))
+    assert alone.agent.gossip.table.me.version == version
+
+
 def test_a_factory_that_waits_for_its_peers_does_not_decide_at_every_event():
     alone = Alone(make_target(target_share=0))
     alone.tell(0, events.PeersChanged((), unresolved=1))

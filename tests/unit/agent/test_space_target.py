@@ -13,6 +13,7 @@ from tests.unit.agent.small_space import (
     PROBING,
     QUEUE,
     TARGET,
+    WOKEN,
     WORKERS,
     SmallSpace,
     counted,
@@ -488,12 +489,21 @@ def test_a_dormant_target_comes_to_rest(seconds, is_at_rest):
     assert space["t"].space.is_at_rest(NOW + seconds) is is_at_rest
 
 
-def test_a_target_does_not_come_to_rest_while_a_machine_awaits_its_judgement():
+@pytest.mark.parametrize("is_counted", [True, False], ids=["to be judged", "to be excused"])
+def test_a_target_does_not_come_to_rest_while_a_machine_without_work_awaits_an_answer(is_counted):
     space = SmallSpace(QUEUE)
     poll(space, 0, NOW)
-    end_machine(space["t"].local, 300, at=NOW + 1, is_counted=True)
+    end_machine(space["t"].local, 300, at=NOW + 1, is_counted=is_counted)
     space.update(NOW + 1)
     assert not space["t"].space.is_at_rest(NOW + 12)
+
+
+@pytest.mark.parametrize(("jobs", "is_at_rest"), [(0, True), (5, False)])
+def test_a_target_comes_to_rest_only_if_no_factory_has_jobs_set_aside(jobs, is_at_rest):
+    space = SmallSpace(QUEUE, window=WOKEN)
+    space.add_factory("other", make_row(WOKEN, jobs_set_aside=jobs))
+    poll(space, 0, NOW)
+    assert space["t"].space.is_at_rest(NOW + 12) is is_at_rest
 
 
 @pytest.mark.parametrize(("waiting", "streak"), [(0, 0), (1, 1)])
