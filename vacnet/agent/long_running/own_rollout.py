@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from typing import assert_never
 
 import msgspec
 
@@ -116,6 +117,8 @@ class OwnRollout(msgspec.Struct):
                     self._forget_passes()
                 case phase.Step.EXPIRE_FAILURES:
                     self.verdicts.expire_failures()
+                case _:
+                    assert_never(step)
         if not self.is_active:
             self.verdicts.forget_early_ends()
         self.verdicts.has_fault_anywhere = bool(sums.fault)
@@ -215,6 +218,8 @@ class OwnRollout(msgspec.Struct):
                     self.verdicts.count_fault(trial, look.now)
                 case trials.Step.WITHDRAW_FAULT:
                     self.verdicts.withdraw_fault(machine.uuid)
+                case _:
+                    assert_never(step)
         if trial.counts_as_passed:
             self.verdicts.count_pass(machine, trial)
 

@@ -42,5 +42,5 @@ def test_the_time_of_watching_runs_from_the_end_of_the_trials():
     assert sorted(progress.timers().values()) == [1120.0, 1130.0]
 
 
-def test_the_table_has_one_row_for_each_phase_and_event():
+def test_the_table_has_at_most_one_row_for_a_phase_and_an_event():
     assert len({(row.phase, row.event) for row in TABLE}) == len(TABLE)

@@ -74,7 +74,7 @@ def test_findings_lead_to_a_state_and_its_steps(findings, state, steps):
     assert taken == steps
 
 
-def test_the_table_has_one_row_for_each_state_and_event():
+def test_the_table_has_at_most_one_row_for_a_state_and_an_event():
     assert len({(row.state, row.event) for row in TABLE}) == len(TABLE)
 
 
