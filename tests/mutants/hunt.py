@@ -12,6 +12,7 @@ import resource
 import signal
 import sys
 import tempfile
+import threading
 import time
 from collections import defaultdict
 from importlib import import_module
@@ -96,6 +97,7 @@ def _note_calls(tests, files, notes):
             called[id(frame.f_code)] = frame.f_code
 
     sys.settrace(note)
+    threading.settrace(note)
     for test, following in zip(tests, [*tests[1:], None], strict=True):
         called.clear()
         began = time.process_time()
