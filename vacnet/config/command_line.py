@@ -24,7 +24,9 @@ _MENTIONS_MAX = 8
 _PRINTERS = frozenset({"echo", "printf"})
 _BEFORE_PROGRAM = re.compile(r"(.*/)?(env|exec|run)|-m|-\w*c|.*=.*", re.DOTALL)
 
-_PART = r"""'[^']*+'|"(?:[^"\\]|\\.)*+"|\\.|\$\([^()]*+\)|\$\{[^{}]*+\}|`[^`]*+`|[^ \t\r\n;&|()<>]"""
+_SUBSTITUTION = r"\$\((?:[^()]|\((?:[^()]|\([^()]*+\))*+\))*+\)"
+"""With up to three levels of brackets, as in `$(($(nproc) * 2))`."""
+_PART = rf"""'[^']*+'|"(?:[^"\\]|\\.)*+"|\\.|{_SUBSTITUTION}|\$\{{[^{{}}]*+\}}|`[^`]*+`|[^ \t\r\n;&|()<>]"""
 _TOKEN = re.compile(
     rf"#[^\n]*|[0-9&]?[<>][<>&|]*+[ \t]*+(?:{_PART})*+|(?P<end>[;&|()\n])|(?P<word>(?:{_PART})++)", re.DOTALL
 )

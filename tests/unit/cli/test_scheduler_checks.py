@@ -84,6 +84,9 @@ def test_a_fixed_name_of_an_rq_worker_is_reported_even_without_a_queue():
     wording.check([problem])
 
 
-@pytest.mark.parametrize("command", ["rq worker --name ${VACNET_MACHINE_NAME}", "rq worker-pool -n 2"])
+@pytest.mark.parametrize(
+    "command",
+    ["rq worker --name ${VACNET_MACHINE_NAME}", "sh -c 'rq worker --name `hostname`'", "rq worker-pool -n 2"],
+)
 def test_a_name_that_differs_for_each_worker_is_not_reported(command):
     assert problems(command, MINIMUM) == []

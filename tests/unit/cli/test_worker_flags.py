@@ -1,6 +1,7 @@
 """The advice of `vacnet config check` fits the worker's program, version and broker."""
 
 import re
+import shlex
 
 import pytest
 
@@ -19,7 +20,7 @@ REMOTE = {"AIRFLOW__LOGGING__REMOTE_LOGGING": "True"}
 def check(command, scheme="redis", name="default", kind="celery", prefix="", **options):
     queue = QUEUE({"kind": kind, "url": f"{scheme}://broker", "name": name, "prefix": prefix})
     model = Model.DOCKER if "root_image" in options else Model.PROCESS
-    target = Target(name="shop", command=tuple(command.split()), machine_model=model, **options)
+    target = Target(name="shop", command=tuple(shlex.split(command)), machine_model=model, **options)
     return list(check_flags(target, queue, read_launch(target)))
 
 
@@ -131,6 +132,18 @@ def test_the_last_list_of_queues_is_compared_with_the_name(flags, name, codes):
 @pytest.mark.parametrize(("flags", "codes"), [("-bs", []), ("-b", ["queue.rq-scheduler"])])
 def test_rqs_scheduler_is_found_among_joined_flags(flags, codes):
     assert [one.code for one in check(f"rq worker {flags}", kind="rq")] == codes
+
+
+@pytest.mark.parametrize(
+    ("script", "codes"),
+    [
+        pytest.param("rq worker -s a & rq worker a", [], id="the same queue"),
+        pytest.param("rq worker -s default & rq worker", [], id="the usual queue"),
+        pytest.param("rq worker -s a & rq worker b", ["queue.rq-scheduler"], id="another queue"),
+    ],
+)
+def test_rqs_scheduler_serves_only_the_queues_of_its_worker(script, codes):
+    assert [one.code for one in check(f"sh -c '{script}'", kind="rq")] == codes
 
 
 def test_a_prefix_that_only_the_worker_has_is_reported():

@@ -22,6 +22,8 @@ def script(text, **options):
         pytest.param("a >> log b 2>&1 <in", ["a|b"], id="redirections"),
         pytest.param("a b#c # it's not run\nd", ["a|b#c", "d"], id="a comment"),
         pytest.param("a -n w@$(hostname) ${B}", ["a|-n|w@$(hostname)|${B}"], id="substitutions"),
+        pytest.param("a $((2*2)) -E", ["a|$((2*2))|-E"], id="arithmetic"),
+        pytest.param("a $(($(nproc)*2)) -E", ["a|$(($(nproc)*2))|-E"], id="a substitution in arithmetic"),
         pytest.param("su -c 'a b'", ["su|-c|a b", "a|b"], id="a script in a script"),
         pytest.param("echo 'starting celery worker'; a", ["a"], id="a message"),
         pytest.param("a 'b", ["a|b"], id="an open quote"),

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from vacnet.config.command_line import Command, Flags, Syntax
+from vacnet.config.command_line import Command, Flags, Syntax, is_script
 from vacnet.config.libraries.library import AIRFLOW, UNSEEN, Library, Scheduler, Setup, Worker
 from vacnet.problems import Problem, with_effect
 
@@ -65,10 +65,12 @@ def _read_worker(command: Command) -> Worker | None:
 
 def _guess_by_flags(command: Command) -> Worker | None:
     """A wrapper or an image's entry point may pass them on to Celery."""
-    if not any(word.startswith(("-A", "--app", "--without-heartbeat")) for word in command.words):
-        return None
     flags = _SYNTAX.parse(command.words)
-    if not (flags.has("--without-heartbeat") or (flags.has("--app") and "worker" in flags.arguments)):
+    may_be_celery = flags.has("--app") or any(
+        _CELERY in word and not is_script(word) for word in command.words
+    )
+    is_worker = may_be_celery and "worker" in flags.arguments
+    if not (is_worker or flags.has("--without-heartbeat") or _is_solo(flags)):
         return None
     has_no_program = command.words[0].startswith("-")
     return Worker(

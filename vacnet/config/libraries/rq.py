@@ -5,7 +5,7 @@ No flag hides a worker: it reports its host name and its process ID whatever its
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from vacnet.config.command_line import Command, Flags, Syntax
 from vacnet.config.libraries.library import Library, Scheduler, Setup, Worker
@@ -15,9 +15,10 @@ _WORKER = "rq worker"
 _POOL = "rq worker-pool"
 _WRAPPED = "a subcommand of another program"
 _SWITCHES = "-b/--burst -v/--verbose -q/--quiet"
+_DJANGO_SWITCHES = "--force-color --no-color --skip-checks --traceback"
 _WORKER_SYNTAX = Syntax(
     switches=f"{_SWITCHES} -s/--with-scheduler -d/--disable-default-exception-handler "
-    "--disable-job-desc-logging",
+    f"--disable-job-desc-logging {_DJANGO_SWITCHES}",
     options="-u/--url -n/--name -ds/--dequeue-strategy",
 )
 _POOL_SYNTAX = Syntax(switches=_SWITCHES, options="-u/--url -n/--num-workers")
@@ -41,6 +42,7 @@ def _read_worker(command: Command) -> Worker | None:
 
 def _worker(command: Command, program: str, flags: Flags) -> Worker:
     name = flags.value("--name")
+    may_differ = "$" in name or "`" in name  # the shell fills these in for each worker
     return Worker(
         parsed=flags,
         program=program,
@@ -49,7 +51,7 @@ def _worker(command: Command, program: str, flags: Flags) -> Worker:
         # Such a class may keep its jobs under other keys.
         are_names_in_doubt=flags.has("--queue-class") or "RQ_QUEUE_CLASS" in command.variables,
         concurrency=flags.value("--num-workers"),
-        mistakes=(_FIXED_NAME,) if name and "$" not in name else (),  # a variable may well differ each time
+        mistakes=(_FIXED_NAME,) if name and not may_differ else (),
     )
 
 
@@ -59,10 +61,15 @@ def _read_scheduler(command: Command) -> Scheduler | None:
 
 
 def _check(setup: Setup) -> Iterator[Problem]:
+    """A worker's scheduler looks only after the queues of that worker."""
     workers = [one for one in setup.workers if one.program == _WORKER]
-    if workers and not any(one.parsed.has("--with-scheduler") for one in workers):
+    if _names(workers) - _names(one for one in workers if one.parsed.has("--with-scheduler")):
         text = "delayed jobs and retries are counted when they are due, but this worker never starts them"
         yield Problem("queue.rq-scheduler", text, "add --with-scheduler")
+
+
+def _names(workers: Iterable[Worker]) -> set[str]:
+    return {name for worker in workers for name in worker.names or (LIBRARY.usual_name,)}
 
 
 LIBRARY = Library(

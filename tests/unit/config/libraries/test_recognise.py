@@ -5,7 +5,12 @@ import shlex
 import pytest
 
 from tests.unit.config.libraries.command_lines import CELERY, DRAMATIQ, RQ, read
-from vacnet.config.libraries.recognise import explains_no_reports, lacks_task_events, workers_of
+from vacnet.config.libraries.recognise import (
+    explains_no_reports,
+    is_silent_while_busy,
+    lacks_task_events,
+    workers_of,
+)
 from vacnet.config.model import Target
 
 
@@ -25,6 +30,7 @@ def target(line, **options):
         "sh -c 'exec celery -A shop worker -n \"worker1\"'",
         "airflow celery worker -H worker1",
         "celery worker -P solo",
+        "python -m shop.celery worker -n worker1",
         "celery -A shop worker --heartbeat-interval 60",
     ],
 )
@@ -46,6 +52,20 @@ def test_flags_that_hide_a_worker(line):
 )
 def test_flags_that_do_not(line):
     assert not explains_no_reports(target(line))
+
+
+@pytest.mark.parametrize(
+    ("line", "is_silent"),
+    [
+        ("./run-celery worker -P solo", True),
+        ("python worker.py --pool=solo", True),
+        ("./start.sh -Psolo", True),
+        ("./run-celery worker -P threads", False),
+        ("./start.sh solo", False),
+    ],
+)
+def test_a_wrapper_may_pass_the_pool_solo_on_to_celery(line, is_silent):
+    assert is_silent_while_busy(target(line)) is is_silent
 
 
 @pytest.mark.parametrize(
@@ -97,6 +117,11 @@ def test_airflows_image_has_no_flag_for_the_events_of_tasks():
 def test_airflow_has_flags_of_its_own(flag):
     worker = read(f"airflow celery worker {flag}")
     assert worker.names == ("a",)
+
+
+@pytest.mark.parametrize("flag", ["--traceback", "--no-color", "--force-color", "--skip-checks"])
+def test_a_switch_of_django_does_not_swallow_a_queue_of_rq(flag):
+    assert read(f"python manage.py rqworker {flag} high low").names == ("high", "low")
 
 
 def test_sidekiq_adds_up_its_queues():
