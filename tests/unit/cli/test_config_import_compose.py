@@ -328,10 +328,15 @@ def test_a_scheduler_runs_exactly_once_and_waits_for_the_old_one_to_be_stopped(i
         ("micron", "app run", False),
         ("scheduled", "app run", False),
         ("with-scheduler", "rq worker -s", False),
+        ("cron-worker", "app run", False),
     ],
 )
 def test_a_service_that_shows_no_worker_is_a_scheduler_by_its_name(service, command, is_scheduler):
     assert ("compose.scheduler" in codes({"command": command.split()}, service)) is is_scheduler
+
+
+def test_a_service_with_several_copies_is_no_scheduler_by_its_name():
+    assert "compose.scheduler" not in codes({"command": ["app", "run"], "scale": 3}, "scheduler")
 
 
 @pytest.mark.parametrize(("replicas", "is_warned"), [(1, True), (2, False)])

@@ -20,7 +20,7 @@ from vacnet.config.libraries.schedulers import find_scheduler, is_called_beat
 
 NO_QUEUE = "compose.no-queue"
 _SCHEDULER_NAME = re.compile(r"(?<![a-z])(scheduler?|cron|clock)(?![a-z])")
-"""In the name of a service that shows no worker."""
+"""In the name of a service that shows no worker: not by its command, its name or several copies."""
 _OWN_SETTING = re.compile(r"(?=\w+=)\w*(BROKER|REDIS|PREFIX|QUEUE)")
 """A command that sets such a variable itself may differ from what the service's variables say."""
 _PREFIX_VARIABLE = re.compile(r"(BROKER|REDIS|QUEUE|GLOBAL_KEY).*(PREFIX|NAMESPACE)|TRANSPORT_OPTIONS$")
@@ -34,10 +34,14 @@ def propose_scaling(draft: Draft) -> None:
     commands = find_commands(line, draft.variables, image, fills_in=True)
     replicas = _replicas(draft)
     found = _recognise(draft, commands)
-    if _is_scheduler(service.name, commands, shows_worker=found is not None):
+    shows_worker = found is not None or replicas > 1 or "worker" in service.name.lower()
+    if _is_scheduler(service.name, commands, shows_worker=shows_worker):
         draft.options |= {"min_machines_running": 1, "max_machines_running": 1}
         text = "this service seems to schedule periodic tasks, so only one worker may run"
-        remedy = "stop the service in Compose before the target starts, or tasks may run twice"
+        remedy = (
+            "stop the service in Compose before the target starts, or tasks may run twice; "
+            "if it schedules nothing, remove max_machines_running"
+        )
         draft.note((), "compose.scheduler", text, remedy, blocks=True)
         return
     if not (found and _propose_queue(draft, *found)):
