@@ -33,7 +33,8 @@ _OF_WORKERS = re.compile(
     r"""
     \w*timeout | \w*pool\w* | \w*cache\w* | \w*keepalive\w* | \w*application_?name | (client_)?encoding
     | connection_limit | conn_\w+ | queue_(target|interval) | pgbouncer | prepare\w* | reconnect
-    | target_session_attrs | load_balance_hosts | uselibpqcompat
+    | target_session_attrs | load_balance_hosts | uselibpqcompat | charset | serverVersion
+    | default_query_exec_mode | binary_parameters | reaping_frequency | advisory_locks
     """,
     re.VERBOSE | re.IGNORECASE,
 )

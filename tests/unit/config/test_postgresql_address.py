@@ -102,6 +102,9 @@ def test_the_search_path_is_found_as_the_libraries_of_workers_write_it(parameter
     [
         pytest.param("sslmode=require&options=-ca%3D1&schema=shop", [], id="read"),
         pytest.param("pool_size=5&connect_timeout=3&pgbouncer=true&application_name=a", [], id="harmless"),
+        pytest.param("serverVersion=16&charset=utf8", [], id="Symfony"),
+        pytest.param("default_query_exec_mode=exec&binary_parameters=yes", [], id="Go behind a pooler"),
+        pytest.param("reaping_frequency=10&advisory_locks=false", [], id="Rails"),
         pytest.param("role=", [], id="empty"),
         pytest.param("timezone=UTC&role=worker", ["role", "timezone"], id="settings of the server"),
         pytest.param("user=u&app.tenant=7", ["app.tenant"], id="a setting of the application"),
