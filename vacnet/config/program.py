@@ -23,6 +23,8 @@ WORDS_MAX = 256
 _OPERATOR = re.compile(r"&&|\$\(|`|(?:^|\s)(?:\|\|?|[12&]?>>?(?:&[12])?|<)|[;&](?=\s|$)")
 """What only a shell understands. Inside a word, most of these are meant as they are, as in an address."""
 _QUOTED = re.compile(r"""\\.|'[^']*'|"(?:[^"\\]|\\.)*\"""", re.DOTALL)
+_COPIED_SPACES = WHITESPACE.replace("\N{IDEOGRAPHIC SPACE}", "")
+"""A line from a web page has these between its words. The wide space is typed on purpose, inside a word."""
 _DIGESTS_LOGIN = re.compile(r"(?<=://)[^\s/]*@")
 """Narrower than `without_password`, because digests must stay the same between releases."""
 
@@ -35,7 +37,7 @@ _TEXT = values.accept(
 def _split(line: str) -> list[str]:
     line = str(_TEXT(line)).replace("\\\n", "")
     reader = shlex.shlex(line, posix=True)
-    reader.whitespace += WHITESPACE  # as in a line that was copied from a web page
+    reader.whitespace += _COPIED_SPACES
     reader.whitespace_split = True
     reader.commenters = ""
     try:

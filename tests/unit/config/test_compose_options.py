@@ -106,6 +106,7 @@ def test_a_pipe_cannot_use_any_of_it(option):
     ("line", "words"),
     [
         pytest.param("rq\u00a0worker\u202f-s", ("rq", "worker", "-s"), id="between words"),
+        pytest.param("echo a\u3000b", ("echo", "a\u3000b"), id="but not the wide one of Japanese text"),
         pytest.param("echo 'a\u00a0b' #c", ("echo", "a\u00a0b", "#c"), id="between quotes"),
     ],
 )
