@@ -1,6 +1,8 @@
 """Which images a restart pulls again, by what each kind of engine and the registry say."""
 
+import asyncio
 import json
+import threading
 from contextlib import closing
 
 import pytest
@@ -8,7 +10,8 @@ import pytest
 from tests import wording
 from tests.unit.drivers.toy_docker import toy_docker
 from vacnet.config.sections import DockerSettings
-from vacnet.drivers.docker.client import DockerClient
+from vacnet.drivers.docker import pull
+from vacnet.drivers.docker.client import THREADS, DockerClient
 from vacnet.drivers.docker.pull import ImagePulls
 from vacnet.machines.driver import UnavailableError
 
@@ -99,3 +102,49 @@ async def test_a_name_with_a_registry_of_its_own_is_always_pulled(is_pulled):
 async def test_the_restart_fails_if_only_docker_hub_could_tell_and_does_not(is_pulled, hub, code):
     with wording.raises(UnavailableError, code):
         await is_pulled(containerd(NAME), hub)
+
+
+class SilentHub:
+    """Takes the engine's questions and does not answer them."""
+
+    def __init__(self):
+        self.questions = threading.Semaphore(0)
+        self.over = threading.Event()
+
+    def __call__(self, _asked):
+        self.questions.release()
+        self.over.wait()
+        return AWAY
+
+
+@pytest.fixture
+async def behind_firewall():
+    hub = SilentHub()
+    answers = {
+        f"GET /images/{NAME}/json": (200, containerd(NAME)),
+        f"GET /distribution/{NAME}%40{MANIFEST}/json": hub,
+    }
+    with toy_docker(answers) as engine, closing(DockerClient(engine.socket_address)) as client:
+        pulls = ImagePulls(client, DockerSettings(), "f1")
+        yield hub, client, pulls
+        hub.over.set()
+        await pulls.close()
+
+
+async def test_a_silent_docker_hub_is_not_taken_for_the_engine(behind_firewall, monkeypatch):
+    monkeypatch.setattr(pull, "STALL_SECONDS", 1.0)
+    _, _, pulls = behind_firewall
+    with wording.raises(UnavailableError, "image.pull-stalled"):
+        await pulls.pull_again(NAME)
+
+
+async def test_restarts_that_wait_for_docker_hub_do_not_hold_up_starts(behind_firewall):
+    hub, client, pulls = behind_firewall
+    restarts = []
+    for _ in range(THREADS):
+        restarts.append(asyncio.create_task(pulls.pull_again(NAME)))
+        assert await asyncio.to_thread(hub.questions.acquire, timeout=10)
+    async with asyncio.timeout(10):
+        assert await client.make(lambda api: api.image(NAME))
+    hub.over.set()
+    await asyncio.gather(*restarts, return_exceptions=True)

@@ -15,9 +15,9 @@ import hashlib
 import json
 import re
 import time
-from collections.abc import Collection, Iterable, Mapping
-from contextlib import closing
-from typing import Any
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import structlog
@@ -35,7 +35,10 @@ from vacnet.drivers.docker.credentials import DEFAULT_REGISTRY, credentials_for
 from vacnet.drivers.docker.pulled import PulledImages, was_pulled_as
 from vacnet.machines.driver import PULLING, UnavailableError
 from vacnet.problems import Problem
-from vacnet.tasks import StillRunningError, Tasks
+from vacnet.tasks import StillRunningError, Tasks, in_own_thread
+
+if TYPE_CHECKING:
+    from vacnet.drivers.docker.api import Api
 
 MB = 1_000_000
 REFRESH_SECONDS = 60.0
@@ -244,28 +247,28 @@ class ImagePulls:
         # Only in containerd's store is an image's id the digest of its manifest.
         if not is_podman and not any(name.endswith(here["Id"]) for name in names):
             return bool(names)
-        for name in names:
-            if await self._hub_has(image, name, is_podman=is_podman):
-                return True
-        return False
-
-    async def _hub_has(self, image: str, with_digest: str, *, is_podman: bool) -> bool:
-        """Ask Docker Hub for one version of an image; raise UnavailableError if it does not say."""
-        credentials = await self._threads.run(
-            lambda: credentials_for(DEFAULT_REGISTRY, self.settings.auth_file)
+        # Behind a firewall, Hub never answers. That must not hold up starts or other pulls.
+        return await in_own_thread(
+            lambda: any(self._hub_has(image, name, is_podman=is_podman) for name in names), "docker-hub"
         )
+
+    def _hub_has(self, image: str, with_digest: str, *, is_podman: bool) -> bool:
+        """Ask Docker Hub for one version of an image; raise UnavailableError if it does not say. Blocks."""
+        credentials = credentials_for(DEFAULT_REGISTRY, self.settings.auth_file)
         try:
-            if is_podman:
-                await self._client.make(lambda api: api.podman_manifest(with_digest))
-            else:
-                await self._client.make(lambda api: api.manifest(with_digest, credentials))
+            with self._connection_for(image) as api:
+                if is_podman:
+                    api.podman_manifest(with_digest)
+                else:
+                    api.manifest(with_digest, credentials)
         except RefusalError as refusal:
             if _PODMAN_NO_LIST in refusal.message:
                 return True
             cause = find_pattern(refusal.message, _REMEDIES)
             if cause == _DENIED:
-                # Hub says so of a repository that does not exist. But Podman may have asked without our
-                # credentials, and a repository that only they open is not a stranger's.
+                # Hub says so of a repository that does not exist, and of a private one that we cannot pull
+                # anyway. But Podman may have asked without our credentials, and a repository that only they
+                # open is not a stranger's.
                 return is_podman and bool(credentials)
             if cause == _UNKNOWN:
                 return False
@@ -305,11 +308,17 @@ class ImagePulls:
 
     def _follow(self, image: str, progress: PullProgress) -> None:
         """Pull an image in this thread."""
+        credentials = credentials_for(image_registry(image), self.settings.auth_file)
+        with self._connection_for(image) as api, self.pulled.marking(api, image):
+            _read_progress(image, api.pull_lines(image, credentials), progress)
+
+    @contextmanager
+    def _connection_for(self, image: str) -> Iterator[Api]:
+        """Give a connection on which the engine waits for an image's registry, and translate its errors."""
         registry = image_registry(image)
-        credentials = credentials_for(registry, self.settings.auth_file)
         try:
-            with self._client.open(STALL_SECONDS) as api, self.pulled.marking(api, image):
-                _read_progress(image, api.pull_lines(image, credentials), progress)
+            with self._client.open(STALL_SECONDS) as api:
+                yield api
         except UnavailableError:
             raise
         except Exception as error:
