@@ -37,6 +37,7 @@ WORDS: Mapping[str, str] = {
     "docker.image-removed": "An old image that vacnet had pulled was removed.",
     "docker.pull": "vacnet has begun to pull an image.",
     "docker.pull-failed": "An image cannot be pulled.",
+    "docker.pull-denied": "Without a login, a restart cannot tell a local build from a private image.",
     "docker.pull-skipped": "A restart keeps an image that Docker Hub lacks or keeps private.",
     "docker.pulled": "An image was pulled.",
     "docker.pulling": "This event shows the progress of an image pull.",

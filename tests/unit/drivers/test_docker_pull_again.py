@@ -6,6 +6,7 @@ import threading
 from contextlib import closing
 
 import pytest
+from structlog.testing import capture_logs
 
 from tests import wording
 from tests.unit.drivers.toy_docker import toy_docker
@@ -86,6 +87,21 @@ async def test_docker_pulls_only_what_came_from_docker_hub(is_pulled, image, hub
 )
 async def test_podman_pulls_only_what_came_from_docker_hub(is_pulled, repository, hub, login, expected):
     assert await is_pulled(classic(repository), hub, podman=True, login=login) is expected
+
+
+@pytest.mark.parametrize(
+    ("name", "hub", "login", "expected"),
+    [
+        pytest.param(NAME, DENIED, False, True, id="perhaps private"),
+        pytest.param(NAME, DENIED, True, False, id="not even with the login"),
+        pytest.param(NAME, UNKNOWN, False, False, id="public, without this version"),
+        pytest.param("worker", DENIED, False, False, id="cannot be private"),
+    ],
+)
+async def test_a_kept_image_that_may_be_a_private_one_gets_a_warning(is_pulled, name, hub, login, expected):
+    with capture_logs() as lines:
+        await is_pulled(containerd(name), hub, name=name, login=login)
+    assert any(line["event"] == "docker.pull-denied" for line in lines) is expected
 
 
 @pytest.mark.parametrize("name", ["redis", "redis:7", "library/redis", "docker.io/library/redis:7"])

@@ -101,6 +101,7 @@ _WRONG_LOGIN = "(incorrect|invalid|wrong) (username|user name|password|credentia
 _DENIED = "unauthorized|authentication required|access denied|denied:|no basic auth|forbidden"
 _UNKNOWN = "manifest.* unknown|not found|no such image|does not exist"
 UNTRUSTED = "x509|certificate"
+_KEPT_REMEDY = "unless this image was built here, set auth_file in [runtimes.docker] so that it is updated"
 _PODMAN_NO_LIST = "single images as manifest lists"
 """What Podman says after it has fetched the manifest of an OCI image for one architecture."""
 
@@ -269,6 +270,8 @@ class ImagePulls:
                 # Hub says so of a repository that does not exist, and of a private one that we cannot pull
                 # anyway. But Podman may have asked without our credentials, and a repository that only they
                 # open is not a stranger's.
+                if not credentials and "/" in _hub_repository(image):  # official images are never private
+                    log.warning("docker.pull-denied", image=image, remedy=_KEPT_REMEDY)
                 return is_podman and bool(credentials)
             if cause == _UNKNOWN:
                 return False
