@@ -53,11 +53,11 @@ def test_the_keys_of_a_library_are_fields_of_a_queue(kind):
 
 
 @pytest.mark.parametrize("kind", LIBRARIES)
-def test_a_library_has_a_layout_with_lists_for_each_queue(kind):
+def test_a_library_has_a_layout_with_keys_for_each_queue(kind):
     queue = QUEUE({"kind": kind, "url": "redis://broker", "name": ["one", "two"]})
     layout = parts_of(kind).layout(queue, queue.servers()[0], None)
     assert type(layout) is not Layout
-    assert all(any(name in key for key in layout.lists()) for name in queue.names())
+    assert all(any(name in key for key in layout.entrances()) for name in queue.names())
 
 
 @pytest.mark.parametrize("kind", LIBRARIES)

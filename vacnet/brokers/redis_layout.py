@@ -68,6 +68,9 @@ class Layout:
 
     At each poll, the client reads the lengths of `lists` and passes them to `count`, which may ask for more.
     The client also watches these lists: a change other than an arrival shows that a worker takes jobs.
+
+    A library that keeps waiting jobs in no list has no `lists`, but `entrances` and `count`. `config check`
+    then finds no queue with a similar name, because it searches only lists.
     """
 
     list_pattern = r"()(.+)"

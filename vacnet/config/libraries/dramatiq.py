@@ -13,8 +13,8 @@ _SYNTAX = Syntax(
 
 
 def _read_worker(command: Command) -> Worker | None:
-    words = command.after("dramatiq", "dramatiq-gevent", "rundramatiq")
-    return None if words is None else Worker(names=tuple(_SYNTAX.parse(words).values("--queues")))
+    arguments = command.after("dramatiq", "dramatiq-gevent", "rundramatiq")
+    return None if arguments is None else Worker(names=tuple(_SYNTAX.parse(arguments).values("--queues")))
 
 
 LIBRARY = Library(

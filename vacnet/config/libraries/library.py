@@ -30,9 +30,11 @@ class Worker(msgspec.Struct, frozen=True, kw_only=True):
     url: str = ""
     """Its broker. This may be secret."""
     is_url_in_doubt: bool = False
+    """Whether it may use another broker. The import then keeps a worker running, so that no job is missed."""
     names: tuple[str, ...] = ()
     """The queues that it serves."""
     are_names_in_doubt: bool = False
+    """The same for `names`."""
     concurrency: str = ""
     """How many jobs it runs at once."""
     may_go_unheard: bool = False
