@@ -28,7 +28,7 @@ CLOSED = b"(closed)"
 _HINT = "RECORD_REPLIES=1 records the replies again"
 
 
-def _name_of_both(test_name):
+def name_of_both(test_name):
     """Return the name that the two runs of a test share."""
     return re.sub(rf"\[({REAL}|{REPLAYED})\]|({REAL}|{REPLAYED})-", "", test_name)
 
@@ -36,7 +36,7 @@ def _name_of_both(test_name):
 def check_wording(problem):
     """Do what `wording.check` does, with one record for both runs of the test. Call it once in a test."""
     path, _, name = os.environ["PYTEST_CURRENT_TEST"].rpartition(" ")[0].partition("::")
-    wording.check_named(f"{Path(path).stem}: {_name_of_both(name)}", f"[{problem.code}] {problem}")
+    wording.check_named(f"{Path(path).stem}: {name_of_both(name)}", f"[{problem.code}] {problem}")
 
 
 def as_text(data):
@@ -59,7 +59,7 @@ class Recording:
     def __init__(self, test, server):
         self._test = test
         self._path = test.path.parent / "replies" / f"{test.path.stem}.txt"
-        self._name = f"{_name_of_both(test.name)}: {server}"
+        self._name = f"{name_of_both(test.name)}: {server}"
 
     def read(self):
         """Return the lists of replies by step and request."""

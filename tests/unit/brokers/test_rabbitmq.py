@@ -4,13 +4,14 @@ import asyncio
 import socket
 from base64 import b64encode
 from contextlib import AsyncExitStack
+from zlib import crc32
 
 import pytest
 
 from tests.integration.examples.site import Site
 from tests.integration.queues import brokers
 from tests.unit.brokers.rabbitmq_replay import Management, RabbitMq
-from tests.unit.brokers.replay import REAL, REPLAYED, Recording, check_wording
+from tests.unit.brokers.replay import REAL, REPLAYED, Recording, check_wording, name_of_both
 from tools.waiting import eventually
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.agent.workers.news import QueueCounters
@@ -52,8 +53,14 @@ def plain(rabbit, queue):
 
 
 @pytest.fixture
-def full(rabbit, queue):
-    return lambda kind="rabbitmq", name="jobs": queue(
+def own(request):
+    """Return a queue's name for this test alone, because the API remembers statistics of deleted queues."""
+    return f"jobs-{crc32(name_of_both(request.node.name).encode())}"
+
+
+@pytest.fixture
+def full(rabbit, queue, own):
+    return lambda kind="rabbitmq", name=own: queue(
         rabbit.url, kind, name=name, management_url=rabbit.management.url
     )
 
@@ -150,27 +157,27 @@ async def test_an_address_without_a_login_means_guest(rabbit, queue):
 # --- with the management API ------------------------------------------------------------------------
 
 
-async def test_a_queue_that_never_had_a_worker_has_no_running_jobs(rabbit, full):
-    await rabbit.publish("jobs")
+async def test_a_queue_that_never_had_a_worker_has_no_running_jobs(rabbit, own, full):
+    await rabbit.publish(own)
     await rabbit.update_api()
     assert await full().count() == Count(1, 0)
 
 
 @pytest.mark.parametrize(("kind", "running"), [("rabbitmq", 2), ("dramatiq", 2), ("celery", 1)])
-async def test_held_messages_are_running_unless_they_may_be_for_later(rabbit, full, kind, running):
-    await rabbit.publish("jobs", 3)
-    await rabbit.take("jobs", 2)
+async def test_held_messages_are_running_unless_they_may_be_for_later(rabbit, own, full, kind, running):
+    await rabbit.publish(own, 3)
+    await rabbit.take(own, 2)
     await rabbit.update_api()
     assert await full(kind).count() == Count(1, running)
 
 
-async def test_a_job_that_is_finished_between_polls_is_seen_and_counted(rabbit, full):
-    await rabbit.publish("jobs", 0)
+async def test_a_job_that_is_finished_between_polls_is_seen_and_counted(rabbit, own, full):
+    await rabbit.publish(own, 0)
     await rabbit.update_api()
     jobs = full()
     await jobs.count()
-    await rabbit.publish("jobs")
-    await rabbit.take("jobs", acknowledges=True)
+    await rabbit.publish(own)
+    await rabbit.take(own, acknowledges=True)
     await rabbit.update_api()
     assert await jobs.count() == Count(0, 0, has_moved=True, counters=QueueCounters(1))
     assert not await jobs.has_moved()
@@ -185,26 +192,26 @@ async def test_a_job_that_is_finished_between_polls_is_seen_and_counted(rabbit, 
         pytest.param([60, 3600], 1, 60, id="the first message may be held"),
     ],
 )
-async def test_the_age_is_that_of_the_oldest_first_message(rabbit, full, clock, ages, held, seconds):
-    for name, age in zip(("jobs", "mail"), ages, strict=True):
+async def test_the_age_is_that_of_the_oldest_first_message(rabbit, own, full, clock, ages, held, seconds):
+    for name, age in zip((own, f"{own}-2"), ages, strict=True):
         await rabbit.publish(name, 2, timestamp=age and clock.START - age)
     if held:
-        await rabbit.take("mail")
+        await rabbit.take(f"{own}-2")
     await rabbit.update_api()
-    assert (await full(name="jobs, mail").count()).oldest_seconds == seconds
+    assert (await full(name=f"{own}, {own}-2").count()).oldest_seconds == seconds
 
 
-async def test_a_user_in_the_address_of_the_api_replaces_that_of_the_broker(rabbit, queue):
-    await rabbit.publish("jobs")
+async def test_a_user_in_the_address_of_the_api_replaces_that_of_the_broker(rabbit, own, queue):
+    await rabbit.publish(own)
     await rabbit.update_api()
     api = rabbit.management.url.replace("//", "//other:wrong@")
-    problem = await queue(rabbit.url, "rabbitmq", name="jobs", management_url=api).problem()
+    problem = await queue(rabbit.url, "rabbitmq", name=own, management_url=api).problem()
     assert problem.code == "queue.wrong-password"
     assert rabbit.management.requests[0].endswith(b64encode(b"other:wrong").decode())
 
 
-async def test_an_api_that_hangs_is_named(rabbit, full, clock):
-    await rabbit.publish("jobs")
+async def test_an_api_that_hangs_is_named(rabbit, own, full, clock):
+    await rabbit.publish(own)
     await rabbit.update_api()
     rabbit.management.hang()
     poll = asyncio.create_task(full().problem())
@@ -213,13 +220,13 @@ async def test_an_api_that_hangs_is_named(rabbit, full, clock):
     check_wording(await poll)
 
 
-async def test_a_broker_that_is_passed_over_for_its_api_is_reported(rabbit, queue):
-    await rabbit.publish("jobs")
+async def test_a_broker_that_is_passed_over_for_its_api_is_reported(rabbit, own, queue):
+    await rabbit.publish(own)
     await rabbit.update_api()
     with socket.socket() as down:
         down.bind(("127.0.0.1", 0))
         apis = f"http://127.0.0.1:{down.getsockname()[1]};{rabbit.management.url}"
-        jobs = queue(f"{rabbit.url};{rabbit.url}//", "rabbitmq", name="jobs", management_url=apis)
+        jobs = queue(f"{rabbit.url};{rabbit.url}//", "rabbitmq", name=own, management_url=apis)
         await jobs.count()
     assert len(jobs.counter.problems()) == 1
 
@@ -232,8 +239,8 @@ async def others_beside(polled):
     return {one.name for one in await find_queues(queue, queue.servers()[0], "", [queue])}
 
 
-async def test_the_api_lists_the_queues_with_messages_and_without_a_consumer(rabbit, full):
-    for name, count in {"jobs": 1, "empty": 0, "served": 3, "left": 4}.items():
+async def test_the_api_lists_the_queues_with_messages_and_without_a_consumer(rabbit, own, full):
+    for name, count in {own: 1, "empty": 0, "served": 3, "left": 4}.items():
         await rabbit.publish(name, count)
     await rabbit.consume("served")
     await rabbit.update_api()
