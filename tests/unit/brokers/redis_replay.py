@@ -117,6 +117,8 @@ class Redis(StandIn):
     def essence(self, request, reply):
         if reply.startswith(b"-"):
             return reply.split()[0]
+        if request == "PING":  # which of several pings an invalidation arrives before is chance
+            return reply.splitlines()[-1:]
         if request.startswith(_VARYING):
             return reply[:1]
         return _DOUBLE.sub(lambda found: b"%r" % float(found[0]), reply)

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.unit.brokers.replay import check_wording
+from tests.unit.brokers.replay import REAL, check_wording
 from vacnet.brokers.counts import Count
 from vacnet.brokers.redis_client import RedisClient
 from vacnet.brokers.redis_summaries import UNREAD_SECONDS
@@ -141,6 +141,10 @@ async def test_the_end_of_an_outage_is_announced(redis, queue, quick_retries, ma
     await jobs.announced()
 
 
+# Not replayed, because an announcement then sometimes fails to come.
+@pytest.mark.parametrize(
+    "is_redis_real", [pytest.param(REAL, marks=pytest.mark.engine("redis"))], indirect=True
+)
 async def test_a_queue_that_keeps_failing_hears_only_once_that_the_server_answers(
     redis, queue, quick_retries
 ):
