@@ -60,7 +60,7 @@ def record(site, kind):
         {"queue": "other"},
     ):
         app.submit(**job)
-    time.sleep(SETTLE_SECONDS)
+    time.sleep(SETTLE_SECONDS)  # the recording needs a report from each worker, and they come by the clock
     messages = iter(lambda: listener.get_message(timeout=0.1), None)
     return {
         "time": round(time.time()),
