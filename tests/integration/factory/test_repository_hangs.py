@@ -117,6 +117,7 @@ def test_only_targets_that_need_it_are_out_and_they_come_back(
         assert NAME in vacnet(member, *command).stdout
     needy = _machines(member)["needy"]
     finish(next(machine for machine in running(member) if machine.id == needy[0]))
+    until(lambda: needy[0] not in _machines(member)["needy"], PATIENCE_SECONDS, "it has ended")
     _replaced(member, "worker")
     assert _machines(member)["needy"] == needy[1:], "none ended for it, none started"
 
