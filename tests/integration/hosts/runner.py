@@ -15,8 +15,6 @@ sed -i '/IdentityFile/d' /etc/ssh/ssh_config
 install -d -o ci {home}/checkout
 """
 _AS_USER = ("setpriv", "--reuid=ci", "--regid=ci", "--clear-groups")
-_MAY_READ = ("--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search")
-"""Python or the source may be in root's home."""
 
 
 class Runner:
@@ -34,7 +32,7 @@ class Runner:
 
     def start(self, script: str) -> subprocess.Popen[str]:
         """Start commands in the checkout."""
-        words = (*_AS_USER, *_MAY_READ, "env", f"--chdir={CHECKOUT}", f"HOME={HOME}", "sh", "-ec", script)
+        words = (*_AS_USER, "env", f"--chdir={CHECKOUT}", f"HOME={HOME}", "sh", "-ec", script)
         pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         return subprocess.Popen(self.host.command(*words), text=True, **pipes)
 

@@ -29,10 +29,10 @@ SPACE = "example.org"
 SECONDS = 60.0
 VACNET = Path(sys.executable).with_name("vacnet")
 HOME = "/var/lib/root"
-"""Root's home on each host. /root stays as it is, because Python or the checkout may be there."""
+"""Root's home on each host. Python or the checkout may be in /root, so there all users may enter that."""
 FILLER = "/etc/vacnet/filler"
 BOOT = """
-for own in etc usr/local; do
+for own in etc usr/local root; do
     mkdir -p $HERE/$own $HERE/work/$own
     mount -t overlay overlay -o lowerdir=/$own,upperdir=$HERE/$own,workdir=$HERE/work/$own /$own
 done
