@@ -99,6 +99,8 @@ class Agent:
             if self._find(event.machine.uuid) is None:
                 replay(self.scheduler, [event.machine], now, self._report_bug)
                 self.scheduler.target_changed(event.machine.target, now)
+        elif isinstance(event, events.MachinesMeasured):
+            self._machines_measured(event, now)
         elif isinstance(event, events.RoomFreed):
             self.scheduler.capacity.end_epilog(event.uuid, now)
             self.scheduler.wake(now)
@@ -182,6 +184,11 @@ class Agent:
             case _:
                 return
         self.scheduler.target_changed(local.target.name, now)
+
+    def _machines_measured(self, event: events.MachinesMeasured, now: float) -> None:
+        for target in self.scheduler.targets.values():
+            for uuid in event.cpu_seconds.keys() & target.local.machines.keys():
+                target.local.machines[uuid].cpu.add(event.cpu_seconds[uuid], now)
 
     def _control(self, event: events.ControlEvent, now: float) -> None:
         match event:

@@ -290,6 +290,14 @@ class MachineEnded(msgspec.Struct, frozen=True):
     lived_seconds: float
     has_epilog: bool = False
     """If so, its room stays taken until `RoomFreed`."""
+    cpu_seconds: float | None = None
+    """The CPU time that it has used; None if its engine does not measure that."""
+
+
+class MachinesMeasured(msgspec.Struct, frozen=True):
+    """The CPU time that running machines have used so far, by UUID. Others are not measured this time."""
+
+    cpu_seconds: Mapping[str, float]
 
 
 class MachineNotMade(msgspec.Struct, frozen=True):
@@ -448,6 +456,7 @@ Event = (
     DatagramReceived
     | MachineAdopted
     | MachineNews
+    | MachinesMeasured
     | RoomFreed
     | TargetEvent
     | QueueEvent

@@ -11,6 +11,7 @@ from operator import attrgetter
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.agent.cpu_use import CpuUse
 from vacnet.agent.events import Ticket
 from vacnet.agent.workers.activity import Activity
 from vacnet.agent.workers.missed_signal import SignalWatch
@@ -81,6 +82,7 @@ class OwnMachine(msgspec.Struct):
     """Whether it was faulty, and known to have no job, when it was asked to leave."""
     stays_until: float = -math.inf
     """Until when it stays beyond its built-in age, because it was busy."""
+    cpu: CpuUse = msgspec.field(default_factory=CpuUse)
     activity: Activity = msgspec.field(default_factory=Activity)
     signal_watch: SignalWatch = msgspec.field(default_factory=SignalWatch)
 
