@@ -373,6 +373,11 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         return self.idle_seconds > 0
 
     @property
+    def accepts_evidence(self) -> bool:
+        """Whether the CPU time and age of its machines may show that they have work."""
+        return self.proof is Proof.FIZZLE and not self.has_count and not self.is_long_running
+
+    @property
     def is_replaced(self) -> bool:
         """Whether it has machines that do not end by themselves, and so are replaced when outdated."""
         return self.is_long_running or self.spare_machines > 0
