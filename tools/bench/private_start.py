@@ -109,7 +109,7 @@ async def _run_machine(manager: MachineManager, state: Path, target: Target) -> 
     below = processes.descendants(saved["pid"], processes.table())
     figures = Start(
         (began.stat().st_mtime - called) * 1e3,
-        status.usage_in(home).cpu_seconds * 1e3,
+        (status.Measurement().usage_in(home).cpu_seconds or 0.0) * 1e3,
         pss_mib(saved["pid"], *(one.pid for one in below)),
     )
     os.kill(saved["payload_pid"], signal.SIGKILL)

@@ -18,7 +18,7 @@ import asyncio
 import time
 from abc import ABC, abstractmethod
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -153,6 +153,7 @@ class EngineDriver(ABC, Generic[Obj]):
         self._objects: Mapping[str, Obj] = {}
         """The engine's objects by machine id, as last listed."""
         self._usages: dict[str, Usage] = {}
+        """The last measurement of each machine, which is all that is known once it has ended."""
         self._used_file = state_directory / f"{self.traits.name}.used"
         """Exists if this factory has ever started a machine on the engine, even before a restart."""
         self._needed = asyncio.Event()
@@ -478,14 +479,15 @@ class EngineDriver(ABC, Generic[Obj]):
         while True:
             yield await self._changed.get()
 
-    async def usage(self, machine_id: str) -> Usage:
-        obj = self._objects.get(machine_id)
-        if obj is not None and obj.running:
-            await self._update_usage([obj])
-        return self._usages.get(machine_id, Usage())
+    async def measure(self, machine_ids: Collection[str]) -> Mapping[str, Usage]:
+        listed = (self._objects[machine_id] for machine_id in machine_ids if machine_id in self._objects)
+        running = [obj for obj in listed if obj.running]
+        return await self._update_usage(running) if running else {}
 
-    async def _update_usage(self, objects: Sequence[Obj]) -> None:
-        self._usages |= await self._measure(objects)
+    async def _update_usage(self, objects: Sequence[Obj]) -> Mapping[str, Usage]:
+        usages = await self._measure(objects)
+        self._usages |= usages
+        return usages
 
     # --- in the background --------------------------------------------------------------------
 

@@ -58,7 +58,8 @@ PULLING, DOWNLOADING = "image.pulling", "image.downloading"
 class Usage(msgspec.Struct, frozen=True):
     """Resources that a machine has used so far."""
 
-    cpu_seconds: float = 0.0
+    cpu_seconds: float | None = None
+    """Including that of its processes that have ended; None if it is unknown."""
     memory_bytes: int = 0
     oom_kills: int = 0
     """How many of its processes the kernel has killed for lack of memory."""
@@ -195,8 +196,12 @@ class Driver(Protocol):
     def events(self) -> AsyncIterator[str]:
         """Yield ids of machines that may have changed, usually because they ended."""
 
-    async def usage(self, machine_id: str) -> Usage:
-        """Measure the resources that the machine has used so far; zeros if they are unknown."""
+    async def measure(self, machine_ids: Collection[str]) -> Mapping[str, Usage]:
+        """Measure what running machines have used so far.
+
+        A machine that cannot be measured now is left out, or has no `cpu_seconds`. With its earlier figure,
+        it would seem idle.
+        """
 
 
 class ProcessTree(msgspec.Struct, frozen=True):
@@ -295,8 +300,8 @@ class NoDriver:
         for machine_id in nothing:
             yield machine_id
 
-    async def usage(self, _machine_id: str) -> Usage:
-        return Usage()
+    async def measure(self, _machine_ids: Collection[str]) -> Mapping[str, Usage]:
+        return {}
 
 
 def _unsupported(model: str, remedy: str = "") -> Problem:

@@ -236,6 +236,15 @@ class Machine(msgspec.Struct, kw_only=True):
         age_counts = target.proof is Proof.FIZZLE and not self.silent
         return self.proved_at is not None or (age_counts and self.lived_seconds >= target.fizzle_seconds)
 
+    @property
+    def needs_evidence(self) -> bool:
+        """Whether it runs, and its CPU time may show that it has work, which no file has proved."""
+        return self.state is State.RUNNING and self.spec.target.accepts_evidence and self.proved_at is None
+
+    def is_young(self, now: float) -> bool:
+        """Whether it has run for less than `fizzle_seconds`."""
+        return self.started_at is not None and now < self.started_at + self.spec.target.fizzle_seconds
+
     def lacks_handler(self, now: float) -> bool:
         """Whether a long-running worker had no handler for its stop signal, although it had time to start."""
         target = self.spec.target

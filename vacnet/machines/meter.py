@@ -25,18 +25,23 @@ class Meter(msgspec.Struct):
     _samples: deque[tuple[float, float]] = msgspec.field(default_factory=deque)
 
     def sample(self, usage: Usage, now: float) -> None:
-        """Add a measurement, ignoring its CPU time if that is lower than before or nothing was measured."""
+        """Add a measurement, ignoring its CPU time if that is unknown or lower than before."""
         self.memory_bytes = usage.memory_bytes or None
         self.memory_peak_bytes = max(self.memory_peak_bytes, usage.memory_bytes)
         if usage.oom_kills > self.oom_kills:
             self.oom_kills = usage.oom_kills
             self.is_below_limit = usage.is_below_limit
-        if usage.cpu_seconds < self.cpu_seconds or usage == Usage():
+        if usage.cpu_seconds is None or usage.cpu_seconds < self.cpu_seconds:
             return
         self.cpu_seconds = usage.cpu_seconds
         self._samples.append((now, usage.cpu_seconds))
         while len(self._samples) > 2 and now - self._samples[1][0] >= RECENT_SECONDS:  # noqa: PLR2004 (a span has two ends)
             self._samples.popleft()
+
+    @property
+    def is_measured(self) -> bool:
+        """Whether `cpu_seconds` was ever measured, perhaps before the factory restarted."""
+        return bool(self._samples or self.cpu_seconds)
 
     def efficiency(self, started_at: float | None, processors: int) -> float | None:
         """CPU time divided by wall time and processors, at the last measurement; None before the first."""

@@ -14,17 +14,19 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.agent.events import GpusFound, Notify
+from vacnet.agent import cpu_use
+from vacnet.agent.events import GpusFound, MachinesMeasured, Notify
 from vacnet.agent.starts import OPEN_TICKET
 from vacnet.config.engines import Model
 from vacnet.config.model import Target
 from vacnet.machines import directory
-from vacnet.machines.driver import Driver, MachineStatus
+from vacnet.machines.driver import Driver, MachineStatus, Usage
 from vacnet.machines.lifecycle import Event, State
 from vacnet.machines.machine import Machine, MachineContext, MachineEvent
 from vacnet.machines.rows import restore_machine
@@ -37,6 +39,8 @@ POLL_SECONDS = 10.0
 RECONNECT_SECONDS = 2.0
 """Wait before reconnecting to an engine's event stream."""
 MEASURE_SECONDS = 30.0
+MEASURE_YOUNG_SECONDS = cpu_use.MEASURE_SECONDS
+"""For young machines that need evidence, because the agent waits for it to start more."""
 ANSWER_SECONDS = 8.0
 """How long `find_remaining` waits for an engine; Docker can take seconds when it is busy."""
 
@@ -87,7 +91,8 @@ class Reconciler:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._listen())
             group.create_task(repeat(0.0, self._wait_and_poll, self._context))
-            group.create_task(repeat(MEASURE_SECONDS, self._measure, self._context))
+            for seconds, young in ((MEASURE_SECONDS, False), (MEASURE_YOUNG_SECONDS, True)):
+                group.create_task(repeat(seconds, partial(self._measure, young=young), self._context))
 
     async def poll(self, seconds: float | None = None) -> None:
         """Poll the engine once, with a timeout, and post the result to each machine's worker."""
@@ -160,12 +165,27 @@ class Reconciler:
             return f"{type(error).__name__}: {error}"
         return ""
 
-    async def _measure(self) -> None:
-        """Measure the resource usage of each running machine."""
-        for worker in self._workers.on(self.driver):
-            if worker.machine.state is State.RUNNING:
-                usage = await self.driver.usage(worker.machine.spec.id)
-                worker.machine.meter.sample(usage, self._context.clock.boottime())
+    async def _measure(self, *, young: bool) -> None:
+        """Measure the young machines that need evidence, or all other running ones, and tell the agent."""
+        machines = self._machines_to_measure(young=young)
+        if not machines:
+            return
+        usages = await self.driver.measure([machine.spec.id for machine in machines])
+        now = self._context.clock.boottime()
+        cpu_seconds = {}
+        for machine in machines:
+            usage = usages.get(machine.spec.id, Usage())
+            machine.meter.sample(usage, now)
+            if usage.cpu_seconds is not None and machine.needs_evidence:
+                cpu_seconds[machine.spec.uuid] = machine.meter.cpu_seconds
+        if cpu_seconds:
+            self._context.send_to_agent(MachinesMeasured(cpu_seconds))
+
+    def _machines_to_measure(self, *, young: bool) -> list[Machine]:
+        now = self._context.clock.boottime()
+        machines = (worker.machine for worker in self._workers.on(self.driver))
+        running = (machine for machine in machines if machine.state is State.RUNNING)
+        return [machine for machine in running if (machine.needs_evidence and machine.is_young(now)) == young]
 
     async def _listen(self) -> None:
         while True:

@@ -333,8 +333,9 @@ class Steps:
         )
         self.context.note_kills(machine)
         has_epilog = self.context.has_epilog(machine.spec)
+        cpu_seconds = machine.meter.cpu_seconds if machine.meter.is_measured else None
         self.context.send_to_agent(
-            MachineEnded(machine.spec.uuid, outcome, machine.lived_seconds, has_epilog)
+            MachineEnded(machine.spec.uuid, outcome, machine.lived_seconds, has_epilog, cpu_seconds)
         )
 
     async def tell_not_made(self) -> None:

@@ -118,7 +118,7 @@ async def test_tasks_killed_at_the_memory_limit_are_counted_while_the_worker_run
     if (spec.directory / "joboutputs" / "unlimited").exists():
         pytest.skip("without a memory cgroup the whole machine is stopped")
     await driver.list_machines()
-    usage = await driver.usage(spec.id)
+    usage = (await driver.measure([spec.id]))[spec.id]
     assert usage.oom_kills == 1
     assert not usage.is_below_limit
     allow(spec, "finish")

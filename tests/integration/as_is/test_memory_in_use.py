@@ -21,7 +21,7 @@ async def test_the_memory_in_use_rises_and_falls_with_what_the_worker_holds(site
     await driver.start(spec)
     await until_said(spec, "holding")
     await driver.list_machines()
-    assert 100 * MIB < (await driver.usage(spec.id)).memory_bytes < 170 * MIB
+    assert 100 * MIB < (await driver.measure([spec.id]))[spec.id].memory_bytes < 170 * MIB
     allow(spec, "release")
     await until_said(spec, "released")
-    assert 0 < (await driver.usage(spec.id)).memory_bytes < 70 * MIB
+    assert 0 < (await driver.measure([spec.id]))[spec.id].memory_bytes < 70 * MIB

@@ -292,7 +292,7 @@ async def test_what_a_machine_used_is_measured(site):
     await driver.start(spec)
     await driver.list_machines()
     ends = time.monotonic() + 30
-    while (used := await driver.usage(spec.id)).cpu_seconds < 0.3:
+    while (used := (await driver.measure([spec.id]))[spec.id]).cpu_seconds < 0.3:
         assert time.monotonic() < ends, used
         await asyncio.sleep(0.05)
     assert 0 < used.memory_bytes < 64 << 20

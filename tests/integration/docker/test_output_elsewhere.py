@@ -180,7 +180,7 @@ async def test_a_log_server_that_does_not_read_blocks_no_worker_and_is_then_avoi
     driver = site.driver()
     await driver.start(first)
     await driver.list_machines()
-    await driver.usage(first.id)
+    await driver.measure([first.id])
     (first.directory / "joboutputs/go").touch()
     await site.ended(driver, first.id)
     assert (first.directory / "joboutputs/done").exists()

@@ -11,10 +11,20 @@ from pathlib import Path
 import pytest
 
 from tools.space.space import CHECKOUT, Member, Space
+from tools.waiting import until
+from vacnet.agent import cpu_use
+from vacnet.agent.events import MachinesMeasured
+from vacnet.factory.past.recording_format import RecordedInput, entries, thaw
 
 COMMAND = (sys.executable, "-c", "from vacnet.cli import main; main()", "gossip")
 SECONDS = 12
 """A sync with each other factory, beats, and a check in the midst."""
+PILOT = """\
+#!/bin/sh
+sh -c 'ulimit -t 1; while :; do :; done'
+touch "$JOBOUTPUTS/burnt"
+exec sleep 900
+"""
 
 
 def _vacnet(*words: str | Path) -> subprocess.CompletedProcess[str]:
@@ -23,8 +33,8 @@ def _vacnet(*words: str | Path) -> subprocess.CompletedProcess[str]:
     )
 
 
-def _record(member: Member, file: Path) -> None:
-    made = _vacnet("record", file, "--seconds", str(SECONDS), "--socket", member.socket)
+def _record(member: Member, file: Path, seconds: float = SECONDS) -> None:
+    made = _vacnet("record", file, "--seconds", str(seconds), "--socket", member.socket)
     assert made.returncode == 0, made.stderr
 
 
@@ -46,6 +56,26 @@ def test_a_factory_at_work_is_recorded_and_lived_through_again(
     assert told["replayed"]["checks"] >= 2
     assert {one["name"] for one in told["space"]["factories"]} == {one.name for one in space.members}
     assert key.read_text().split()[-1] not in file.read_bytes().hex()
+
+
+@pytest.mark.medium
+def test_the_cpu_time_of_a_young_machine_reaches_the_agent_and_is_replayed(
+    make_space: Callable[[int], Space], directory: Path
+) -> None:
+    (directory / "work").write_text(PILOT)
+    space = make_space(1)
+    space.start()
+    member = space.members[0]
+    until(lambda: any(member.state.glob("machines/*/joboutputs/burnt")), 120, "a child has used CPU time")
+    file = directory / "recording"
+    _record(member, file, cpu_use.MEASURE_SECONDS + 2)
+    inputs = [one.event for one in entries([file.read_bytes()]) if isinstance(one, RecordedInput)]
+    events = [thaw(one, {}, "") for one in inputs if isinstance(one, bytes)]
+    measured = [one.cpu_seconds for one in events if isinstance(one, MachinesMeasured)]
+    assert measured
+    assert max(measured[-1].values()) > 0.5
+    again = _vacnet("replay", file, "--key", member.config / "space.key")
+    assert again.returncode == 0, again.stderr
 
 
 @pytest.mark.medium

@@ -249,18 +249,17 @@ async def test_usage_grows_while_it_runs_and_counts_children_that_have_ended(sit
     )
     await driver.start(spec)
     await until(lambda: "begun" in site.console(spec), "it has started, which takes Apptainer some time too")
-    before = await driver.usage(spec.id)
+    before = (await driver.measure([spec.id]))[spec.id]
     (spec.directory / "scratch" / "go").touch()
     await until(lambda: "burnt" in site.console(spec), "a child has used some time and ended")
-    during = await driver.usage(spec.id)
+    during = (await driver.measure([spec.id]))[spec.id]
     (spec.directory / "scratch" / "again").touch()
     after = (await site.ended(driver, spec.id)).usage
     first, second = during.cpu_seconds - before.cpu_seconds, after.cpu_seconds - during.cpu_seconds
     assert first > 0.5
     assert second > 0.5
     assert 0 < during.memory_bytes < 64 * MIB
-    assert (await driver.usage(spec.id)) == after
-    assert (await driver.usage("nobody-knows")).cpu_seconds == 0
+    assert (await driver.measure(["nobody-knows"]))["nobody-knows"].cpu_seconds is None
 
 
 async def test_a_host_directory_is_mounted_at_the_configured_path(site):

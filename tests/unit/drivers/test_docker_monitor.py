@@ -51,10 +51,21 @@ def test_an_end_that_the_engine_missed_is_reported_after_a_while(containers, whi
     assert seen.ended_wall is not None
 
 
-def test_a_container_that_can_no_longer_be_measured_keeps_its_totals_but_not_its_memory(containers, reaped):
+def test_a_container_that_can_no_longer_be_measured_keeps_its_totals_only_for_its_end(containers, reaped):
     gone = running(reaped)
-    containers.of(gone.machine_id).usage = Usage(7.0, 900, oom_kills=1)
-    assert containers.measure(gone) == Usage(7.0, 0, oom_kills=1)
+    observed = containers.of(gone.machine_id)
+    observed.usage = Usage(7.0, 900)
+    assert containers.measure(gone) == Usage()
+    assert observed.usage.cpu_seconds == 7.0
+
+
+def test_the_cpu_time_is_unknown_if_a_containers_cgroup_counts_only_memory(containers, tmp_path):
+    container = running(os.getpid())
+    observed = containers.of(container.machine_id)
+    observed.pid = container.pid
+    observed.cgroups = [str(tmp_path)]
+    (tmp_path / "memory.usage_in_bytes").write_text("900")
+    assert containers.measure(container) == Usage(None, 900)
 
 
 def test_processes_of_an_engine_elsewhere_are_not_missed(containers, reaped, monkeypatch):

@@ -33,6 +33,7 @@ class ToyDriver(EngineDriver[Thing]):
     images = NoImages()
     engine = "the toy"
     objects = "things"
+    can_measure = True
     remedies = MappingProxyType({"no room": "make room"})
 
     def __init__(self, state_directory):
@@ -91,11 +92,16 @@ class ToyDriver(EngineDriver[Thing]):
 
     async def _describe(self, things):
         return {
-            one.machine_id: MachineStatus(machine_id=one.machine_id, running=one.running) for one in things
+            one.machine_id: MachineStatus(
+                machine_id=one.machine_id,
+                running=one.running,
+                usage=self._usages.get(one.machine_id, Usage()),
+            )
+            for one in things
         }
 
     async def _measure(self, things):
-        return {one.machine_id: Usage(7.0) for one in things}
+        return {one.machine_id: Usage(7.0) for one in things if self.can_measure}
 
     def _follow_events(self):
         self._changed.put_nowait("followed")
@@ -195,9 +201,17 @@ async def test_a_machine_is_asked_to_end_then_killed_measured_before_and_removed
     assert driver.things, "what runs is not removed"
     await driver.stop(spec.id, grace_seconds)
     assert not driver.things[spec.id].running
-    assert await driver.usage(spec.id) == Usage(7.0)
+    assert (await driver.list_machines())[spec.id].usage == Usage(7.0)
     await driver.remove(spec.id)
-    assert (driver.things, await driver.usage(spec.id)) == ({}, Usage())
+    assert (driver.things, driver._usages) == ({}, {})
+
+
+async def test_an_earlier_measurement_does_not_take_the_place_of_one_that_fails(driver, spec):
+    await driver.start(spec)
+    await driver.list_machines()
+    assert await driver.measure([spec.id, "unknown"]) == {spec.id: Usage(7.0)}
+    driver.can_measure = False
+    assert await driver.measure([spec.id]) == {}
 
 
 async def test_what_cannot_be_killed_or_removed_is_reported(driver, spec, monkeypatch):

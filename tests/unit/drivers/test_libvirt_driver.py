@@ -4,6 +4,7 @@ import asyncio
 import importlib
 import os
 import shutil
+from types import SimpleNamespace
 from typing import Any
 from uuid import uuid4
 
@@ -25,7 +26,7 @@ from vacnet.drivers.libvirt import status
 from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.libvirt.network import AddressTakenError
 from vacnet.drivers.libvirt.status import State
-from vacnet.machines.driver import DiskImage, ImageFormat, NameTakenError, UnavailableError
+from vacnet.machines.driver import DiskImage, ImageFormat, NameTakenError, UnavailableError, Usage
 from vacnet.machines.spec import encode_spec
 
 pytestmark = pytest.mark.engine("libvirt")
@@ -379,6 +380,28 @@ async def test_machines_that_end_together_are_measured_with_one_request(stand, m
     monkeypatch.setattr(libvirt_driver, "FRESH_SECONDS", 0.0)
     await driver._measure([])
     assert len(asked) == 2
+
+
+async def test_a_failed_measurement_does_not_repeat_the_last_one(stand, monkeypatch):
+    answers = [{"uuid": Usage(7.0)}]
+
+    def usages(_connection):
+        if not answers:
+            raise UnavailableError("libvirt.timeout", "no answer")
+        return answers.pop()
+
+    monkeypatch.setattr(status, "usages", usages)
+    monkeypatch.setattr(libvirt_driver, "FRESH_SECONDS", 0.0)
+    driver = stand.driver()
+    domains = [SimpleNamespace(id="uuid", machine_id="m1")]
+    assert await driver._measure(domains) == {"m1": Usage(7.0)}
+    assert await driver._measure(domains) == {}
+
+
+def test_a_domain_without_cpu_time_is_left_out_of_a_measurement():
+    rows = [(SimpleNamespace(UUIDString=lambda: "uuid"), {"balloon.rss": 1})]
+    connection: Any = SimpleNamespace(getAllDomainStats=lambda *_: rows)
+    assert status.usages(connection) == {}
 
 
 async def test_a_failure_to_serve_metadata_is_logged_once(stand, monkeypatch):

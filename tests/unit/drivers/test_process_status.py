@@ -1,7 +1,10 @@
 """From the files of an engine folder to what is said of a machine: each row of the table in `status.py`."""
 
 import os
+import subprocess
+import sys
 import time
+from unittest.mock import Mock
 
 import pytest
 
@@ -37,6 +40,42 @@ def _folder(tmp_path, **content):
         processes.write(handle, f"{name}.json", values)
     os.close(handle)
     return tmp_path
+
+
+@pytest.fixture
+def running(tmp_path):
+    """The directory of a machine without cgroups, whose supervisor is this process."""
+    directory = _folder(tmp_path, plan=PLAN, keeper=KEEPER | {"pid": os.getpid()})
+    handle = processes.open_folder(str(directory))
+    lock = processes.lock(handle)
+    assert lock is not None
+    yield directory
+    os.close(lock)
+    os.close(handle)
+
+
+def test_without_cgroups_the_cpu_time_of_ended_processes_counts(running):
+    before = status.Measurement().usage_in(running).cpu_seconds
+    burn = "import time\nwhile time.process_time() < 0.05: pass"
+    subprocess.run([sys.executable, "-S", "-c", burn], check=True)
+    after = status.Measurement().usage_in(running).cpu_seconds
+    assert before is not None
+    assert after is not None
+    assert after - before >= 0.03
+
+
+def test_one_measurement_reads_the_table_of_processes_once(running, monkeypatch):
+    table = Mock(wraps=processes.table)
+    monkeypatch.setattr(processes, "table", table)
+    measurement = status.Measurement()
+    for _ in range(3):
+        measurement.usage_in(running)
+    assert table.call_count == 1
+
+
+def test_the_cpu_time_of_a_machine_whose_supervisor_is_gone_is_unknown(tmp_path):
+    directory = _folder(tmp_path, plan=PLAN, keeper=KEEPER)
+    assert status.Measurement().usage_in(directory).cpu_seconds is None
 
 
 def test_an_end_is_reported_with_all_that_was_recorded(tmp_path):

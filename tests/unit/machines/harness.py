@@ -21,6 +21,7 @@ FAST = {
     "reconcile.POLL_SECONDS": 0.02,
     "reconcile.RECONNECT_SECONDS": 0.01,
     "reconcile.MEASURE_SECONDS": 0.02,
+    "reconcile.MEASURE_YOUNG_SECONDS": 0.02,
     "manager.CHECK_SECONDS": 0.01,
     "manager.KEEP_USAGE_SECONDS": 0.02,
     "manager.EXPIRY_SECONDS": 0.02,

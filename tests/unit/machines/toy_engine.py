@@ -18,7 +18,7 @@ class ToyObject:
 
     seen: MachineStatus
     directory: Path | None
-    usage: Usage = field(default_factory=Usage)
+    usage: Usage | None = None
 
 
 @dataclass
@@ -165,10 +165,10 @@ class ToyRuntime:
         finally:
             self.engine._listeners.remove(queue)
 
-    async def usage(self, machine_id):
+    async def measure(self, machine_ids):
         self._answer()
-        found = self.engine.objects.get(machine_id)
-        return found.usage if found else Usage()
+        objects = self.engine.objects.items()
+        return {name: found.usage for name, found in objects if name in machine_ids and found.usage}
 
     def _answer(self):
         if self.engine.away:

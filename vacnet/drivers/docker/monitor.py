@@ -108,6 +108,7 @@ class Monitor:
         return replace(container, missed=True, exit_code=UNKNOWN_EXIT, ended_wall=ended_wall)
 
     def measure(self, container: Container) -> Usage:
+        """Return what a container's cgroups show now, and keep its totals for when they are gone."""
         observed = self.of(container.machine_id)
         if observed.pid != container.pid or not observed.cgroups:
             observed.cgroups = cgroups_of(container.pid, container.id)
@@ -115,17 +116,17 @@ class Monitor:
             self._sees_processes |= bool(observed.cgroups)
         counted = processes.counters(observed.cgroups)
         memory = next(filter(None, map(processes.memory_bytes, observed.cgroups)), 0)
-        if counted or memory:
-            cpu_seconds = max(cast("float", counted.get("cpu_seconds", 0.0)), observed.usage.cpu_seconds)
-            peak, kills = (cast("int", counted.get(key, 0)) for key in ("memory_peak_bytes", "oom_kills"))
-            observed.usage = usage_with_kills(cpu_seconds, memory, counted)
-            observed.memory_peak_bytes = max(memory, peak, observed.memory_peak_bytes)
-            if kills > observed.oom_kills:
-                observed.oom_kills = kills
-                observed.oom_wall = time.time()
-        else:  # the totals still hold, but the memory in use is unknown
-            observed.usage = msgspec.structs.replace(observed.usage, memory_bytes=0)
-        return observed.usage
+        if not (counted or memory):
+            return Usage()
+        usage = usage_with_kills(cast("float | None", counted.get("cpu_seconds")), memory, counted)
+        known = (one.cpu_seconds for one in (usage, observed.usage) if one.cpu_seconds is not None)
+        observed.usage = msgspec.structs.replace(usage, cpu_seconds=max(known, default=None))
+        peak, kills = (cast("int", counted.get(key, 0)) for key in ("memory_peak_bytes", "oom_kills"))
+        observed.memory_peak_bytes = max(memory, peak, observed.memory_peak_bytes)
+        if kills > observed.oom_kills:
+            observed.oom_kills = kills
+            observed.oom_wall = time.time()
+        return usage
 
     # --- disks --------------------------------------------------------------------------------
 

@@ -77,7 +77,7 @@ NO_NETWORK = (
 SHUTDOWN_SECONDS = 300.0
 """How long a guest may take to shut down when somebody else asks it to; the same as for libvirt-guests."""
 FRESH_SECONDS = 1.0
-"""How long to reuse a measurement. Each covers all machines, but callers ask for one machine at a time."""
+"""How long to reuse a measurement. Each covers all machines, and each stop of a machine asks for one."""
 
 log = structlog.get_logger(__name__)
 
@@ -368,6 +368,7 @@ class LibvirtDriver(EngineDriver[Domain]):
                 try:
                     self._measured = await self._client.measure(status.usages)
                 except (UnavailableError, RefusalError) as error:
+                    self._measured = {}
                     log.debug("libvirt.unmeasured", why=str(error))
                 self._measured_at = time.monotonic()
         measured = self._measured

@@ -340,7 +340,7 @@ def _why_paused(domain: Domain) -> Stuck:
 
 
 def usages(connection: Connection) -> Mapping[str, Usage]:
-    """Return the usage of all running domains by UUID.
+    """Return the usage of all running domains by UUID, except those whose QEMU has just exited.
 
     This call blocks, and for a long time if a QEMU process is stopped. CPU time counts from the start of
     QEMU, so if it has decreased, the domain was started again.
@@ -352,8 +352,9 @@ def usages(connection: Connection) -> Mapping[str, Usage]:
     )
     rows = connection.getAllDomainStats(wanted, flags)
     return {
-        handle.UUIDString(): Usage(stats.get("cpu.time", 0) / 10**9, stats.get("balloon.rss", 0) * KIB)
+        handle.UUIDString(): Usage(stats["cpu.time"] / 10**9, stats.get("balloon.rss", 0) * KIB)
         for handle, stats in rows
+        if stats.get("cpu.time")
     }
 
 

@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import errno
 import os
-from collections.abc import AsyncIterator, Callable, Container, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Container, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -356,8 +356,16 @@ class ProcessDriver:
         """Yield the id of each machine when its supervisor has ended."""
         return self._exits.events()
 
-    async def usage(self, machine_id: str) -> Usage:
-        return await asyncio.to_thread(status.usage_in, self._machines / machine_id)
+    async def measure(self, machine_ids: Collection[str]) -> Mapping[str, Usage]:
+        return await asyncio.to_thread(self._measure_all, machine_ids)
+
+    def _measure_all(self, machine_ids: Collection[str]) -> Mapping[str, Usage]:
+        measurement = status.Measurement()
+        usages = {}
+        for machine_id in machine_ids:
+            with self._failures.tolerate(f"measure {machine_id}"):
+                usages[machine_id] = measurement.usage_in(self._machines / machine_id)
+        return usages
 
     def process_tree(self, machine_id: str) -> ProcessTree | None:
         """See `RunsProcesses`."""

@@ -23,6 +23,7 @@ import os
 import shutil
 import signal
 import time
+from functools import cached_property
 from pathlib import Path
 from typing import cast
 
@@ -106,12 +107,12 @@ def describe(folder: EngineFolder) -> MachineStatus:
         failed=str(ended.get("service_failure", "")),
         lost=str(ended.get("lost", "")),
         usage=usage_with_kills(
-            cast("float", ended.get("cpu_seconds", 0.0)), _int_value(ended, "memory_peak_bytes"), ended
+            cast("float | None", ended.get("cpu_seconds")), _int_value(ended, "memory_peak_bytes"), ended
         ),
     )
 
 
-def usage_with_kills(cpu_seconds: float, memory_bytes: int, counters: Values) -> Usage:
+def usage_with_kills(cpu_seconds: float | None, memory_bytes: int, counters: Values) -> Usage:
     """Return a machine's usage with the OOM kills in its `processes.counters`. Old kernels keep no peak."""
     kills = _int_value(counters, "oom_kills")
     peak = _int_value(counters, "memory_peak_bytes")
@@ -139,29 +140,37 @@ def _int_value(values: Values, key: str) -> int:
     return value if isinstance(value, int) else 0
 
 
-def usage_in(directory: Path) -> Usage:
-    """Return a machine's CPU seconds and resident bytes. After its end, return what its supervisor saved.
+class Measurement:
+    """Measures running machines at one moment. It reads `/proc` at most once, however many there are."""
 
-    The values come from its cgroups, or from `/proc` if there are none. `/proc` also has the CPU time of
-    ended processes, in the total of the parent that waited for them (proc(5), cutime and cstime). For
-    orphans, that parent is the supervisor.
-    """
-    if (folder := read_folder(directory)) is None:
-        return Usage()
-    if folder.ended is not None or not folder.supervisor:
-        return describe(folder).usage
-    paths = folder.plan["cgroups"]
-    cpu = next((value for path in paths if (value := processes.cpu_seconds(path)) is not None), None)
-    memory = next((value for path in paths if (value := processes.memory_bytes(path)) is not None), None)
-    if cpu is None or memory is None:
-        table = processes.table()
-        pid = folder.number("pid")
-        below = processes.descendants(pid, table)
-        ticks = sum(child.own_ticks + child.children_ticks for child in below)
-        ticks += table[pid].children_ticks if pid in table else 0
-        cpu = ticks / processes.TICKS_PER_SECOND if cpu is None else cpu
-        memory = sum(child.memory_bytes for child in below) if memory is None else memory
-    return usage_with_kills(cpu, memory, processes.counters(paths))
+    def usage_in(self, directory: Path) -> Usage:
+        """Return a machine's CPU seconds and resident bytes; nothing is known unless it is running.
+
+        The values come from its cgroups, or from `/proc` if there are none. `/proc` also has the CPU time of
+        ended processes, in the total of the parent that waited for them (proc(5), cutime and cstime). For
+        orphans, that parent is the supervisor.
+        """
+        folder = read_folder(directory)
+        if folder is None or not folder.running:
+            return Usage()
+        paths = folder.plan["cgroups"]
+        counted = processes.counters(paths)
+        cpu = cast("float | None", counted.get("cpu_seconds"))
+        memory = next((value for path in paths if (value := processes.memory_bytes(path)) is not None), None)
+        if (cpu is None or memory is None) and (supervisor := self._table.get(folder.number("pid"))):
+            below = processes.below(supervisor.pid, self._children)
+            ticks = supervisor.children_ticks + sum(child.own_ticks + child.children_ticks for child in below)
+            cpu = ticks / processes.TICKS_PER_SECOND if cpu is None else cpu
+            memory = sum(child.memory_bytes for child in below) if memory is None else memory
+        return usage_with_kills(cpu, memory or 0, counted)
+
+    @cached_property
+    def _table(self) -> dict[int, Process]:
+        return processes.table()
+
+    @cached_property
+    def _children(self) -> dict[int, list[Process]]:
+        return processes.by_parent(self._table)
 
 
 SUPERVISOR_LOST = "its supervisor process was killed"
