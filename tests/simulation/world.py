@@ -197,6 +197,10 @@ class FaultyNode(Node, kw_only=True):
         if self.waiting is None:
             super().wake(agent, due)
 
+    def measure(self):
+        if self.waiting is None:
+            super().measure()
+
     def move(self, address):
         """Give it another address, whether it runs or not."""
         receive = self.network.receivers.pop(self.address, None)

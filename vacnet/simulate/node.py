@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.agent import Agent
+from vacnet.agent.cpu_use import MEASURE_SECONDS
 from vacnet.agent.events import (
     AgentSettings,
     AskQueue,
@@ -26,6 +27,7 @@ from vacnet.agent.events import (
     KeysChanged,
     MachineEnded,
     MachineProved,
+    MachinesMeasured,
     MachineStarted,
     PeersChanged,
     PersistEpoch,
@@ -46,6 +48,7 @@ from vacnet.agent.events import (
     StopMachine,
 )
 from vacnet.agent.host_facts import HostFacts
+from vacnet.agent.own_machine import REVOKE_FACTOR
 from vacnet.agent.timer import Timer
 from vacnet.agent.workers.news import REPORT_SECONDS, Results, WorkerReport, WorkersReported
 from vacnet.config.model import Proof, Target
@@ -68,6 +71,8 @@ WALL_SECONDS = 1_700_000_000
 REBOOTED = "host rebooted"
 REPORT_PERIODS = 0.4
 """Reports are read after this part of a long `work_seconds`, which keeps runs of days short."""
+OLD_MEASURE_SECONDS = 30.0
+"""How often the CPU time of a machine that is older than `fizzle_seconds` is measured."""
 
 
 class Network(msgspec.Struct):
@@ -145,6 +150,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     watch: Callable[[str, object, float], None]
     """Called with the factory's name, an effect or the end of a machine, and the time."""
     extra_boot_seconds: float = 0.0
+    measure_seconds: float = MEASURE_SECONDS
+    """How often it measures the CPU time of young machines."""
     agent: Agent | None = None
     machines: dict[str, RestoredMachine] = msgspec.field(default_factory=dict)
     workers: dict[str, Worker] = msgspec.field(default_factory=dict)
@@ -153,6 +160,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     """`Workload.moves` of each target, when this factory last asked its queue."""
     reporting: set[str] = msgspec.field(default_factory=set)
     """The targets whose workers' reports are being read."""
+    measure_at: dict[str, float] = msgspec.field(default_factory=dict)
+    """When each machine is measured next, while the agent may need its CPU time."""
     disk: Disk = msgspec.field(default_factory=Disk)
     timer: Timer = msgspec.field(default_factory=Timer)
 
@@ -295,6 +304,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             extra_boot_seconds=self.extra_boot_seconds,
             stays=target.is_long_running,
             waits=target.spare_machines > 0,
+            is_measured=True,
             on_proof=lambda: self._prove(uuid),
             on_end=lambda code: self.end_machine(uuid, f"{code} toy", target.fizzle_seconds),
         )
@@ -343,6 +353,51 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     def _started(self, uuid: str) -> None:
         if uuid in self.workers:
             self._change(uuid, MachineStarted(uuid), started_at=self.now)
+            self._begin_measuring(uuid)
+
+    def _begin_measuring(self, uuid: str) -> None:
+        target = self.machines[uuid].definition
+        if target and target.accepts_evidence:
+            if not self.measure_at:
+                self.clock.after(self.measure_seconds, self._measure_regularly)
+            self.measure_at[uuid] = self.now
+
+    def _measure_regularly(self) -> None:
+        self.measure()
+        if self.measure_at:
+            self.clock.after(self.measure_seconds, self._measure_regularly)
+
+    def measure(self) -> None:
+        """Tell the agent the CPU time of the machines whose turn it is."""
+        now = self.now
+        measured = {}
+        for uuid in [uuid for uuid, at in self.measure_at.items() if at <= now]:
+            worker = self.workers.get(uuid)
+            if worker and worker.cpu and (pause := self._pause_in_measuring(uuid)) is not None:
+                measured[uuid] = worker.cpu.read(self.clock.now)
+                self.measure_at[uuid] = now + pause
+            else:
+                del self.measure_at[uuid]
+        if measured:
+            self.tell(MachinesMeasured(measured))
+
+    def _pause_in_measuring(self, uuid: str) -> float | None:
+        """Return for how long rounds leave a machine out; None if the agent needs no more measurements."""
+        machine = self.machines[uuid]
+        if machine.proved_at is not None or machine.definition is None:
+            return None
+        age = self.now - (machine.started_at or machine.created_at)
+        fizzle_seconds = machine.definition.fizzle_seconds
+        if age < fizzle_seconds:
+            return 0.0
+        if age > REVOKE_FACTOR * fizzle_seconds or self._is_proved_by_age(machine):
+            return None
+        return OLD_MEASURE_SECONDS - self.measure_seconds / 2
+
+    def _is_proved_by_age(self, machine: RestoredMachine) -> bool:
+        target = self.agent.scheduler.targets.get(machine.target) if self.agent else None
+        own = target.local.machines.get(machine.uuid) if target else None
+        return own is not None and own.proved_by_age
 
     def _prove(self, uuid: str) -> None:
         machine = self.machines.get(uuid)
@@ -360,7 +415,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
         by_age = {target.name for target in self.settings.targets if target.proof is Proof.FIZZLE}
         showed_work = machine.proved_at is not None or (machine.target in by_age and lived >= fizzle_seconds)
         outcome = outcome_of(message, lived, fizzle_seconds, stopped=stopped, showed_work=showed_work)
-        event = MachineEnded(uuid, outcome, lived)
+        cpu_seconds = worker.cpu.read(self.clock.now) if worker and worker.cpu else None
+        event = MachineEnded(uuid, outcome, lived, cpu_seconds=cpu_seconds)
         self.watch(self.name, event, self.clock.now)
         self._change(uuid, event, ended_at=self.now, outcome=outcome)
 

@@ -13,6 +13,7 @@ import msgspec
 
 from vacnet.config.model import Proof, Target
 from vacnet.simulate.clock import Clock
+from vacnet.simulate.cpu import JOB_LOAD, START_UP_SECONDS, CpuMeter
 from vacnet.simulate.jobs import JobQueue
 from vacnet.simulate.site import Payload, Site
 
@@ -46,6 +47,9 @@ class Worker(msgspec.Struct, eq=False, kw_only=True):
     """Whether it waits for its first job until it is stopped."""
     stays: bool = False
     """Whether it waits for every job, until it is asked to leave."""
+    is_measured: bool = False
+    cpu: CpuMeter | None = None
+    """From its start on, if it `is_measured`."""
     has_booted: bool = False
     is_over: bool = False
 
@@ -68,6 +72,7 @@ class Workload:
         self.running = self.moves = 0
         """Jobs that run, and how often one has begun or ended."""
         self._rng = Random(f"{seed} {target.name}")
+        self._cpu_rng = Random(f"{seed} {target.name} CPU time")
         self._booting: set[Worker] = set()
         self._listening: dict[Worker, None] = {}
         """Workers that stay, and have a free slot; oldest first."""
@@ -90,9 +95,13 @@ class Workload:
 
     def start(self, worker: Worker) -> None:
         """Boot the worker of a machine that was just decided on."""
+        if worker.is_measured:
+            worker.cpu = CpuMeter(rng=self._cpu_rng, processors=worker.processors, read_at=self.clock.now)
         self._booting.add(worker)
         self._expect(self.payload.slots(worker.processors))
         boot_seconds = START_SECONDS + self._rng.uniform(*self.payload.boot_seconds)
+        if worker.cpu:
+            worker.cpu.add_burst(self._cpu_rng.uniform(*START_UP_SECONDS), self.clock.now)
         self._after(boot_seconds + worker.extra_boot_seconds, worker, self._look)
 
     def stop(self, worker: Worker) -> None:
@@ -192,12 +201,19 @@ class Workload:
 
     def _run_job(self, worker: Worker) -> None:
         self._count_job(worker, 1)
-        self._after(self.queue.take(self.clock.now), worker, self._job_done)
+        load = self._cpu_rng.uniform(*JOB_LOAD) * worker.processors / self.payload.slots(worker.processors)
+        self._add_load(worker, load)
+        self._after(self.queue.take(self.clock.now), worker, lambda _: self._job_done(worker, load))
 
-    def _job_done(self, worker: Worker) -> None:
+    def _job_done(self, worker: Worker, load: float) -> None:
+        self._add_load(worker, -load)
         self._count_job(worker, -1)
         worker.jobs_done += 1
         self._take_more(worker)
+
+    def _add_load(self, worker: Worker, load: float) -> None:
+        if worker.cpu:
+            worker.cpu.add_load(load, self.clock.now)
 
     def _count_job(self, worker: Worker, more: int) -> None:
         worker.jobs += more

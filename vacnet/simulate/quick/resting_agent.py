@@ -28,7 +28,7 @@ class RestingAgent(Agent):
     """The delay that the run accepts."""
 
     def handle(self, event: events.Event, now: float) -> None:
-        if not isinstance(event, events.Woke | events.MachineStarted):
+        if not isinstance(event, events.Woke | events.MachineStarted | events.MachinesMeasured):
             self.gossip.rests_until = now
         super().handle(event, now)
 

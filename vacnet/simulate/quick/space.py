@@ -7,13 +7,17 @@ from random import Random
 
 from msgspec.structs import replace
 
+from vacnet.agent.cpu_use import MEASURE_SECONDS
 from vacnet.simulate.agents import AgentSpace
 from vacnet.simulate.clock import OnProgress, pass_time
 from vacnet.simulate.node import Node
 from vacnet.simulate.quick.direct_gossip import DirectGossip
 from vacnet.simulate.quick.resting_agent import RestingAgent
 from vacnet.simulate.result import RunLog
-from vacnet.simulate.site import NetworkConditions, Site
+from vacnet.simulate.site import FULL_SECONDS_MAX, NetworkConditions, Site
+
+MEASUREMENTS_PER_SLACK = 2
+"""It takes two measurements to see that a machine is busy."""
 
 
 class QuickSpace(AgentSpace):
@@ -24,6 +28,8 @@ class QuickSpace(AgentSpace):
         rng = Random(node.rng.random())
         agent = RestingAgent(node.settings, restored, node.keys, rng, node.now)
         agent.slack_seconds = self.site.slack_seconds
+        if self.site.seconds > FULL_SECONDS_MAX:
+            node.measure_seconds = max(MEASURE_SECONDS, self.site.slack_seconds / MEASUREMENTS_PER_SLACK)
         node.start(agent)
 
     def _reach_changed(self) -> None:
