@@ -255,11 +255,11 @@ class MachineAdopted(msgspec.Struct, frozen=True):
 
 
 class MachineStarted(msgspec.Struct, frozen=True):
-    """The machine is running. Sent again when a silent machine asks for its user_data."""
+    """The machine is running. Sent again when it ceases to be silent."""
 
     uuid: str
     silent: bool = False
-    """It has not asked for its user_data yet, so it may never boot, and its age proves nothing."""
+    """It has yet to ask for its user_data or to send its first heartbeat, so its age proves nothing."""
 
 
 class MachineProved(msgspec.Struct, frozen=True):

@@ -225,8 +225,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     sooner than this without a shutdown message. With `proof = "fizzle"`, a machine that runs for longer
     counts as having found work."""
     heartbeat_file: Annotated[str, Setting(or_empty(patterns.FILE_NAME), pipe=True)] = ""
-    """The name of a file in `$JOBOUTPUTS` that each machine must update regularly. By default, there is
-    none."""
+    """The name of a file in `$JOBOUTPUTS` that each machine must update regularly. Until the file exists,
+    the machine's age and CPU time prove nothing. vacnet stops a machine that has not created it after
+    `fizzle_seconds`. By default, there is none."""
     heartbeat_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """vacnet stops a machine whose `heartbeat_file` is older than this. With 0, the file only has to
     exist."""

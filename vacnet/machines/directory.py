@@ -20,7 +20,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import chain
 from pathlib import Path
 
-from vacnet.config.model import Proof
+from vacnet.config.model import Proof, Target
 from vacnet.disk import UNFINISHED, write_atomically
 from vacnet.machines import selinux
 from vacnet.machines.spec import (
@@ -313,8 +313,14 @@ def read_message(joboutputs: Path) -> bytes | None:
     return b"" if message is None and os.path.lexists(joboutputs / SHUTDOWN_MESSAGE) else message
 
 
-def is_silent(directory: Path) -> bool:
-    """Whether a virtual machine has not requested its user_data yet."""
+def is_silent(directory: Path, target: Target) -> bool:
+    """Whether a machine has yet to request its user_data, or to send the heartbeat that its age needs.
+
+    Where only files are proofs, the heartbeat does not matter: `find_work_seconds` applies without one.
+    """
+    needs_heartbeat = target.proof is Proof.FIZZLE and target.heartbeat_file
+    if needs_heartbeat and modified_ns(directory / JOBOUTPUTS, target.heartbeat_file) is None:
+        return True
     return exists(directory / NEVER_ASKED)
 
 

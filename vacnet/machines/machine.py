@@ -166,7 +166,7 @@ class Machine(msgspec.Struct, kw_only=True):
     started_at: float | None = None
     started_wall: float | None = None
     silent: bool = False
-    """It is a virtual machine that has not asked for its user_data, and the agent knows."""
+    """It has yet to ask for its user_data or to send its first heartbeat, and the agent knows."""
     out_of_sight: bool = False
     """It runs in a cloud that does not answer, so it may have ended long ago."""
     proved_at: float | None = None

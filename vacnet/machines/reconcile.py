@@ -281,7 +281,7 @@ def _machine_without_record(
         created_at=created_at,
         earlier_boot=created_at < 0.0 and not status.running,
         reference=status.reference,
-        silent=directory.is_silent(home),
+        silent=directory.is_silent(home, spec.target),
         known_to_agent=False,
     )
 

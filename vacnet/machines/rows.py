@@ -22,6 +22,7 @@ from vacnet.machines.machine import VERDICT_REASONS, Machine, Now
 from vacnet.machines.meter import Meter
 from vacnet.machines.spec import HostIdentity, Spec, decode_spec, encode_spec
 from vacnet.outcomes import Blame, Kind, Message, Outcome, describe_kills
+from vacnet.paths import exists
 from vacnet.record.rows import Column, Finish, LastEnd, MachineRecord
 
 STOPPED_CODE = 100
@@ -103,7 +104,7 @@ def restore_machine(row: MachineRecord, directory: Path, host: HostIdentity, now
         reference=row.reference,
         started_at=_subtract(row.started_boot, offset),
         started_wall=row.started_wall,
-        silent=is_silent(directory),
+        silent=is_silent(directory, spec.target),
         proved_at=_subtract(row.proved_boot, offset),
         stop_reason=row.stop_reason,
         meter=Meter(row.cpu_seconds, row.memory_peak_bytes),
@@ -133,6 +134,7 @@ def describe_unfinished(machine: Machine) -> RestoredMachine:
 def describe_ended(row: MachineRecord, directory: Path, host: HostIdentity, now: Now) -> RestoredMachine:
     """Describe an ended machine to an agent that has just started."""
     offset = _clock_offset(row, host, now)
+    spec = decode_spec(row.spec) or _spec_from_columns(row, host)
     return RestoredMachine(
         uuid=row.uuid,
         target=row.target,
@@ -143,7 +145,7 @@ def describe_ended(row: MachineRecord, directory: Path, host: HostIdentity, now:
         ticket=Ticket(row.window_number, row.window_opener, row.ticket_number),
         ended_at=_ended_at(row, offset, now),
         outcome=read_outcome(row),
-        silent=is_silent(directory),
+        silent=exists(directory) and is_silent(directory, spec.target),  # its heartbeat expires with it
     )
 
 

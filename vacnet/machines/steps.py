@@ -308,7 +308,7 @@ class Steps:
     async def tell_started(self) -> None:
         self.context.clear_failures(self.machine.spec.target.name)
         self.context.log_event("machine.started", self.machine, reference=self.machine.reference)
-        self.machine.silent = directory.is_silent(self.machine.spec.directory)
+        self.machine.silent = directory.is_silent(self.machine.spec.directory, self.machine.spec.target)
         self.context.send_to_agent(MachineStarted(self.machine.spec.uuid, silent=self.machine.silent))
 
     async def tell_proved(self) -> None:

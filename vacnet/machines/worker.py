@@ -217,7 +217,7 @@ class MachineWorker:
             self.post(MachineEvent(kind=Event.PROVED))
         if machine.state is not State.RUNNING:
             return
-        if machine.silent and not is_silent(spec.directory):
+        if machine.silent and not is_silent(spec.directory, spec.target):
             machine.silent = False
             context.send_to_agent(MachineStarted(spec.uuid))
         self.follow_host_deadline()

@@ -251,9 +251,12 @@ async def test_an_error_of_the_engine_does_not_quote_a_variable(worker):
 async def test_only_the_age_of_the_container_proves_a_worker(worker, command, is_proved):
     await worker.start(command=command, proof=Proof.FIZZLE, fizzle_seconds=8)
     if is_proved:
-        await worker.until(lambda: not directory.is_silent(worker.spec.directory))
+        await worker.until(lambda: not directory.is_silent(worker.spec.directory, worker.spec.target))
     else:
-        assert (await worker.end(), directory.is_silent(worker.spec.directory)) == (1, True)
+        assert (await worker.end(), directory.is_silent(worker.spec.directory, worker.spec.target)) == (
+            1,
+            True,
+        )
 
 
 async def test_a_worker_that_came_of_age_and_ended_while_the_factory_was_away_is_proved(worker):
@@ -266,7 +269,10 @@ async def test_a_worker_that_came_of_age_and_ended_while_the_factory_was_away_is
     async with AsyncExitStack() as stack:
         stack.push_async_callback((restarted := MetadataServer(settings=worker.metadata)).close)
         await restarted.listen_remote(worker.root / "machines")
-        assert (await worker.end(), directory.is_silent(worker.spec.directory)) == (0, False)
+        assert (await worker.end(), directory.is_silent(worker.spec.directory, worker.spec.target)) == (
+            0,
+            False,
+        )
 
 
 async def test_at_the_end_of_its_life_a_worker_is_asked_and_not_killed(worker, monkeypatch):

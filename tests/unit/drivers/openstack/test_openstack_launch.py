@@ -71,7 +71,7 @@ async def test_a_missing_file_of_variables_costs_no_server(cloud, driver, tmp_pa
 
 async def test_the_age_of_a_server_does_not_prove_its_worker(driver):
     await driver.start(spec := machine(driver, target=WORKER))
-    assert directory.is_silent(spec.directory)
+    assert directory.is_silent(spec.directory, spec.target)
 
 
 async def test_a_server_that_has_no_container_yet_is_stopped_by_the_cloud(cloud, driver):
