@@ -212,7 +212,7 @@ class LocalTarget(msgspec.Struct):
         self.starts += 1
 
     def mark_booted(self, machine: OwnMachine) -> None:
-        """Record that a silent machine has asked for its user_data."""
+        """Record that a machine is no longer silent."""
         machine.silent = False
         self.invalidate_counts()
 

@@ -26,6 +26,8 @@ REVOKE_FACTOR = 6
 """A message 300 before this many times `fizzle_seconds` revokes a proof by age."""
 GOOD_VERDICT_SECONDS = 30.0
 """A machine that lives this long shows that the host is sound."""
+STOP_SECONDS = 30.0
+"""How long it may take, beyond `grace_seconds`, until a machine that is due to be stopped has ended."""
 
 
 class EndKind(enum.StrEnum):
@@ -59,7 +61,7 @@ class OwnMachine(msgspec.Struct):
     over: bool = False
     """Whether it ended while the factory was down, and nobody has read yet how."""
     silent: bool = False
-    """Whether it has yet to ask for its user_data."""
+    """Whether it has yet to ask for its user_data or to send its first heartbeat."""
     deadline_at: float = math.inf
     """When it must have ended; infinity if that is not known."""
     is_successor: bool = False
@@ -123,6 +125,14 @@ class OwnMachine(msgspec.Struct):
     def ages(self) -> bool:
         """Return whether its age can prove that it found work."""
         return not (self.over or self.silent)
+
+    def verdict_due_at(self, proof_seconds: float) -> float:
+        """Return until when others wait for it. If it lacks its heartbeat, that includes its stop."""
+        target = self.definition
+        due_at = self.created_at + proof_seconds
+        if self.silent and target.heartbeat_file and not target.proof_seconds and self.started_at is not None:
+            return max(due_at, self.started_at + target.fizzle_seconds + target.grace_seconds + STOP_SECONDS)
+        return due_at
 
     def follow_leaving(self, now: float) -> None:
         """Look at its latest report."""
@@ -231,7 +241,7 @@ def count_machines(
                 is_due |= machine.ages
             elif due_at < changes_at:
                 changes_at = due_at
-        if not is_proven and now < (until := machine.created_at + proof_seconds):
+        if not is_proven and now < (until := machine.verdict_due_at(proof_seconds)):
             unproven += 1
             successors += machine.is_successor
             changes_at = min(changes_at, until)
@@ -283,7 +293,7 @@ def _count_tickets(
     taken = {
         machine.ticket.number
         for machine in on_tickets
-        if machine.used_ticket or (machine.unfinished and now < machine.created_at + proof_seconds)
+        if machine.used_ticket or (machine.unfinished and now < machine.verdict_due_at(proof_seconds))
     }
     return TargetRow(
         target="",

@@ -238,7 +238,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     proof_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """How long vacnet waits for a machine to find work before it lets another machine try. With 0, it waits
     twice as long as the longest recent run that found no work, up to 2 hours, but at least
-    `fizzle_seconds`."""
+    `fizzle_seconds`, and until a machine that never created its `heartbeat_file` has been stopped."""
     find_work_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """vacnet stops a machine that has given no `proof` after this long, and counts it as having found no
     work. 0 turns this off. It cannot be used with `proof = "fizzle"`. For an idle timeout, see

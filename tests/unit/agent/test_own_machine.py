@@ -119,6 +119,21 @@ def count(*machines, age_needed=math.inf, good_until=math.inf):
 
 
 @pytest.mark.parametrize(
+    ("options", "silent", "age", "is_taken"),
+    [
+        pytest.param({}, True, 159, True, id="while it is being stopped"),
+        pytest.param({}, True, 160, False, id="not if its stop hangs"),
+        pytest.param({}, False, 100, False, id="not after a heartbeat"),
+        pytest.param({"heartbeat_file": ""}, True, 100, False, id="not if it needs none"),
+        pytest.param({"proof_seconds": 100}, True, 100, False, id="not if proof_seconds is set"),
+    ],
+)
+def test_a_machine_without_its_heartbeat_keeps_its_ticket_until_it_is_stopped(options, silent, age, is_taken):
+    target = make_target(**{"heartbeat_file": "heartbeat", "fizzle_seconds": 100, **options})
+    assert count(make_machine(target, ticket=0, age=age, silent=silent)).row.tickets == is_taken
+
+
+@pytest.mark.parametrize(
     ("facts", "is_taken"),
     [
         pytest.param({"age": 99}, True, id="looks for work"),
