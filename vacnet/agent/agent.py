@@ -96,9 +96,7 @@ class Agent:
         if isinstance(event, events.MachineNews):
             self._machine_changed(event, now)
         elif isinstance(event, events.MachineAdopted):
-            if self._find(event.machine.uuid) is None:
-                replay(self.scheduler, [event.machine], now, self._report_bug)
-                self.scheduler.target_changed(event.machine.target, now)
+            self._adopt(event.machine, now)
         elif isinstance(event, events.MachinesMeasured):
             self._machines_measured(event, now)
         elif isinstance(event, events.RoomFreed):
@@ -135,6 +133,11 @@ class Agent:
             if (machine := target.local.machines.get(uuid)) is not None:
                 return target.local, machine
         return None
+
+    def _adopt(self, machine: events.RestoredMachine, now: float) -> None:
+        if self._find(machine.uuid) is None:
+            replay(self.scheduler, [machine], now, self._report_bug)
+            self.scheduler.target_changed(machine.target, now)
 
     def _machine_changed(self, event: events.MachineNews, now: float) -> None:
         """Record what an engine reports about a machine. Repeated news and unknown machines are ignored."""
@@ -173,6 +176,8 @@ class Agent:
             case events.GpusFound():
                 local.set_gpus(machine, event.gpus)
             case events.MachineEnded() if machine.unfinished:
+                if event.cpu_seconds is not None:
+                    machine.cpu.add(event.cpu_seconds, now)
                 end = space.source.judge_end(machine, event.outcome, space.others, now)
                 local.end(machine, end.outcome, event.lived_seconds, now)
                 rollout.note_end(machine, end.outcome, now, ran_jobs=end.ran_jobs)
@@ -187,8 +192,9 @@ class Agent:
 
     def _machines_measured(self, event: events.MachinesMeasured, now: float) -> None:
         for target in self.scheduler.targets.values():
-            for uuid in event.cpu_seconds.keys() & target.local.machines.keys():
-                target.local.machines[uuid].cpu.add(event.cpu_seconds[uuid], now)
+            with self._pausing_on_bug(target.name, now):
+                if target.local.measure(event.cpu_seconds, now):
+                    self.scheduler.target_changed(target.name, now)
 
     def _control(self, event: events.ControlEvent, now: float) -> None:
         match event:

@@ -15,15 +15,25 @@ RECENT_SECONDS = 15.0
 class CpuUse(msgspec.Struct):
     """The measurements of one machine."""
 
-    seconds: float | None = None
-    """None until it has been measured."""
     busy_since: float | None = None
-    """None while it is idle."""
+    """None while it is idle, or has been measured only once."""
     _samples: list[tuple[float, float]] = msgspec.field(default_factory=list)
+    """When it was measured, and its CPU time then."""
+
+    @property
+    def is_measured(self) -> bool:
+        return bool(self._samples)
+
+    @property
+    def seconds(self) -> float:
+        return self._samples[-1][1] if self._samples else 0.0
+
+    @property
+    def is_idle(self) -> bool:
+        return len(self._samples) > 1 and self.busy_since is None
 
     def add(self, seconds: float, now: float) -> None:
         """Add a measurement of all the CPU time that the machine has used."""
-        self.seconds = seconds
         samples = self._samples
         samples.append((now, seconds))
         while len(samples) > 1 and now - samples[1][0] >= RECENT_SECONDS:
@@ -33,3 +43,7 @@ class CpuUse(msgspec.Struct):
             self.busy_since = None
         elif self.busy_since is None:
             self.busy_since = samples[-2][0]
+
+    def begin_again(self) -> None:
+        """Cease to count the time for which it has been busy so far."""
+        self.busy_since = None

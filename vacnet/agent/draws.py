@@ -86,11 +86,8 @@ class Draws(msgspec.Struct, frozen=True):
         if status.demand.is_known and not tickets.jobs_left(status, status.claims):
             target.reason = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.demand.waiting})
             return False
-        if (
-            not status.demand.is_known
-            and self.members.rules.by_size
-            and target.local.open_vacancies(self.now)
-        ):
+        has_successors = not status.demand.is_known and self.members.rules.by_size
+        if has_successors and target.local.open_vacancies(self.now) and not tickets.seems_empty(status):
             return True
         seconds = min(tickets.DRAW_SECONDS, self.now - target.drawn_at)
         target.drawn_at = self.now

@@ -5,24 +5,28 @@ a restart.
 
 A machine proves that it found work by a file, by its own 2xx message, or by its age. A proof by age is
 revoked if the machine ends with message 300 before `REVOKE_FACTOR` times `fizzle_seconds`: it was only
-waiting for work.
+waiting for work. Evidence of work comes sooner than a proof, and counts only in the row.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 
 import msgspec
 from msgspec import structs
 
 from vacnet.agent.learned_times import LearnedTimes
+from vacnet.agent.own_evidence import OwnEvidence
 from vacnet.agent.own_machine import (
     GOOD_VERDICT_SECONDS,
     REVOKE_FACTOR,
     EndKind,
     MachineCounts,
     OwnMachine,
+    Sign,
     count_machines,
+    count_proven_earlier,
     end_kind_of,
 )
 from vacnet.agent.queues.asking import QueueWatch
@@ -30,8 +34,10 @@ from vacnet.agent.queues.own_jobs import OwnJobs
 from vacnet.agent.self_check import SelfCheck
 from vacnet.config.model import Proof, Target
 from vacnet.decide import host_failures
+from vacnet.decide.evidence import comparison_of
 from vacnet.decide.host_failures import LocalBackOff
 from vacnet.decide.host_order import Fitness
+from vacnet.decide.target_status import TargetStatus
 from vacnet.gossip.rows import NO_HOLD, Asking, BackoffWindow, Hold, TargetRow, initial_window, merge_windows
 from vacnet.outcomes import Kind, Outcome
 
@@ -72,6 +78,9 @@ class LocalTarget(msgspec.Struct):
     proof_at: float | None = None
     proof_started_at: float | None = None
     times: LearnedTimes = msgspec.field(default_factory=LearnedTimes)
+    weighs_evidence: bool = False
+    """As in `Scale`."""
+    evidence: OwnEvidence = msgspec.field(default_factory=OwnEvidence)
     error_code: int = 0
     error_at: float | None = None
     verdict_at: float | None = None
@@ -124,13 +133,30 @@ class LocalTarget(msgspec.Struct):
         self.invalidate_counts()
         return True
 
+    def compare_with(self, status: TargetStatus, *, weighs_evidence: bool) -> bool:
+        """Take what machines are compared with from all rows; return whether this factory's row changes."""
+        evidence = self.evidence
+        before = self.weighs_evidence, evidence.age_needed, evidence.comparison is None
+        self.weighs_evidence = weighs_evidence
+        evidence.comparison = (
+            comparison_of(status) if weighs_evidence and self.target.accepts_evidence else None
+        )
+        if before == (weighs_evidence, evidence.age_needed, evidence.comparison is None):
+            return False
+        if evidence.comparison is None:
+            for machine in self.unfinished():
+                machine.sign = Sign.NONE
+                machine.has_outlived = False
+        self.invalidate_counts()
+        return True
+
     def forget_nowork_life(self, news_at: float) -> bool:
         """Forget an old life without work after news of the queue; return whether there was one."""
         before = self.times.own_nowork_life.seconds
         self.times.own_nowork_life.note(0.0, news_at)
         if is_forgotten := before != self.times.own_nowork_life.seconds:
             self.invalidate_counts()
-        return is_forgotten
+        return self.evidence.forget(news_at) or is_forgotten
 
     def adopt(self, window: BackoffWindow) -> None:
         """Merge a window into this factory's, and forget machines that ended under an older one."""
@@ -214,6 +240,7 @@ class LocalTarget(msgspec.Struct):
     def mark_booted(self, machine: OwnMachine) -> None:
         """Record that a machine is no longer silent."""
         machine.silent = False
+        machine.cpu.begin_again()
         self.invalidate_counts()
 
     def set_gpus(self, machine: OwnMachine, gpus: tuple[int, ...]) -> None:
@@ -249,12 +276,40 @@ class LocalTarget(msgspec.Struct):
         machine.proved_at = now
         machine.proved_by_age = by_age
         self.invalidate_counts()
-        started = machine.started_at if machine.started_at is not None else machine.created_at
-        self.proof_at = max(now, self.proof_at or now)
-        self.proof_started_at = max(started, self.proof_started_at or started)
+        self._note_work(machine, now)
         self.verdict_at = max(now, self.verdict_at or now)
         self.back_off = LocalBackOff()
         self.self_check.note_proof(machine, now)
+
+    def _note_work(self, machine: OwnMachine, now: float) -> None:
+        """Record when a machine first showed work. From this, all factories learn how long that takes."""
+        if not machine.has_had_evidence:
+            started = machine.started_at if machine.started_at is not None else machine.created_at
+            self.proof_at = max(now, self.proof_at or now)
+            self.proof_started_at = max(started, self.proof_started_at or started)
+
+    def measure(self, cpu_seconds: Mapping[str, float], now: float) -> bool:
+        """Take the CPU time of machines by UUID; return whether any now shows something else."""
+        has_changed = False
+        for machine in self.machines.values():
+            if machine.uuid not in cpu_seconds or not machine.running or machine.proved_at is not None:
+                continue
+            machine.cpu.add(cpu_seconds[machine.uuid], now)
+            if (sign := self.evidence.sign_of(machine, now)) is not machine.sign:
+                machine.sign = sign
+                has_changed = True
+                self.invalidate_counts()
+                if sign is Sign.WORKS:
+                    self._note_evidence(machine, now)
+        return has_changed
+
+    def _note_evidence(self, machine: OwnMachine, now: float) -> None:
+        """Record that a machine seems to work. That speaks against earlier noworks, but excuses no error."""
+        self._note_work(machine, now)
+        machine.has_had_evidence = True
+        self.self_check.forget_noworks()
+        if self.back_off.no_work:
+            self.back_off = LocalBackOff()
 
     def end(self, machine: OwnMachine, outcome: Outcome, lived_seconds: float, now: float) -> EndKind:
         """Record how a machine ended, and return what that means for the window.
@@ -279,6 +334,8 @@ class LocalTarget(msgspec.Struct):
             self._end_without_work(machine, outcome, lived_seconds, now)
         elif kind in (EndKind.LOCAL_ERROR, EndKind.SILENT):
             self._end_badly(machine, outcome, now)
+        if self.target.accepts_evidence:
+            self.evidence.note_end(machine, lived_seconds, now)
         if outcome.kind is Kind.ERROR:
             self.self_check.note_error(machine, outcome, now)
         if machine.proved_at is not None:
@@ -403,12 +460,12 @@ class LocalTarget(msgspec.Struct):
     # --- what time alone does ---------------------------------------------------------------------------
 
     def pass_time(self, now: float) -> bool:
-        """Record proofs by age and good verdicts that are due; return whether there were any.
+        """Record what the age of machines shows by now; return whether there was anything.
 
-        Age shows two things. After `GOOD_VERDICT_SECONDS`, a machine shows that this host can run the target,
-        which outweighs earlier errors. After `age_needed`, it is taken to have work, because one without
-        would have ended. A busy host renews its good verdict only once in `GOOD_VERDICT_SECONDS`, so that not
-        every machine changes the row.
+        After `GOOD_VERDICT_SECONDS`, a machine shows that this host can run the target, which outweighs
+        earlier errors. Later it is taken to have work, because one without would have ended: first as
+        evidence, and after `age_needed` as a proof. A busy host renews its good verdict only once in
+        `GOOD_VERDICT_SECONDS`, so that not every machine changes the row.
         """
         self.self_check.note_survivor(self.machines.values(), now)
         if not self.counts(now).is_due:
@@ -419,6 +476,9 @@ class LocalTarget(msgspec.Struct):
             if now >= good_at > (self.error_at or -math.inf):
                 self.verdict_at = max(good_at, self.verdict_at or good_at)
             self.prove_by_age(machine, now)
+            if (outlives_at := self._outlives_at(machine)) <= now:
+                machine.has_outlived = True
+                self._note_evidence(machine, outlives_at)
         self.invalidate_counts()
         return bool(due)
 
@@ -432,7 +492,14 @@ class LocalTarget(msgspec.Struct):
             return False
         good_at = machine.started_at + GOOD_VERDICT_SECONDS
         is_good = now >= good_at > self._good_until()
-        return is_good or (machine.proved_at is None and self._proves_by_age(machine, now))
+        is_proven = machine.proved_at is None and self._proves_by_age(machine, now)
+        return is_good or is_proven or now >= self._outlives_at(machine)
+
+    def _outlives_at(self, machine: OwnMachine) -> float:
+        """Return when a machine's age becomes evidence of work; infinity if it needs none any more."""
+        if machine.started_at is None or machine.has_outlived or machine.proved_at is not None:
+            return math.inf
+        return machine.started_at + self.evidence.age_needed
 
     def _proves_by_age(self, machine: OwnMachine, now: float) -> bool:
         by_age = self.target.proof is Proof.FIZZLE and machine.started_at is not None and machine.ages
@@ -460,14 +527,19 @@ class LocalTarget(msgspec.Struct):
     def counts(self, now: float) -> MachineCounts:
         """Return the counts of all machines."""
         if self._counts is None or now >= self._counts.changes_at:
-            self._counts = count_machines(
+            counts = count_machines(
                 self.machines.values(),
                 self.window,
                 proof_seconds=self.proof_seconds(),
                 age_needed=self.age_needed() if self.target.proof is Proof.FIZZLE else math.inf,
+                evidence_age=self.evidence.age_needed,
                 good_until=self._good_until(),
                 now=now,
             )
+            if self.weighs_evidence:
+                earlier = count_proven_earlier(self.machines.values(), self.window.identity)
+                counts = structs.replace(counts, row=structs.replace(counts.row, proven_earlier=earlier))
+            self._counts = counts
         return self._counts
 
     def _good_until(self) -> float:
@@ -494,6 +566,8 @@ class LocalTarget(msgspec.Struct):
             uncontradicted=len(self.nowork_ends),
             proof_age_seconds=self.times.proof_age_seconds,
             nowork_life_seconds=self.times.own_nowork_life.seconds,
+            empty_seconds=self.evidence.empty_life.seconds,
+            empty_cpu_seconds=self.evidence.empty_cpu.seconds,
             error_code=self.error_code,
             error_at=self.error_at,
             verdict_at=self.verdict_at,

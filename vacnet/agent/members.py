@@ -17,7 +17,7 @@ from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS, FORGET_SECONDS
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.table import Member, Table, rows_of_target
 
-RULE_VERSION = 6
+RULE_VERSION = 7
 """The newest version of the rules. A space changes its rules at one moment, when its last host is updated."""
 
 

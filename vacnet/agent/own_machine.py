@@ -44,6 +44,14 @@ class EndKind(enum.StrEnum):
     NEUTRAL = "neutral"
 
 
+class Sign(enum.Enum):
+    """What the CPU time of a running machine shows; `decide.evidence` has the rules."""
+
+    NONE = enum.auto()
+    WORKS = enum.auto()
+    WAITS = enum.auto()
+
+
 class OwnMachine(msgspec.Struct):
     """A machine that is unfinished, or ended under the present window; times on the monotonic clock."""
 
@@ -84,6 +92,11 @@ class OwnMachine(msgspec.Struct):
     """Whether it was faulty, and known to have no job, when it was asked to leave."""
     stays_until: float = -math.inf
     """Until when it stays beyond its built-in age, because it was busy."""
+    sign: Sign = Sign.NONE
+    has_outlived: bool = False
+    """Whether it has lived far longer than machines without work."""
+    has_had_evidence: bool = False
+    """Whether it has ever seemed to work, even if that has lapsed."""
     cpu: CpuUse = msgspec.field(default_factory=CpuUse)
     activity: Activity = msgspec.field(default_factory=Activity)
     signal_watch: SignalWatch = msgspec.field(default_factory=SignalWatch)
@@ -115,6 +128,11 @@ class OwnMachine(msgspec.Struct):
     @property
     def has_work(self) -> bool:
         return self.proved_at is not None and self.ended_at is None and not self.over
+
+    @property
+    def has_evidence(self) -> bool:
+        """Return whether it runs, and seems to have work."""
+        return self.ended_at is None and (self.has_outlived or self.sign is Sign.WORKS)
 
     @property
     def busy_since(self) -> float:
@@ -183,7 +201,7 @@ class MachineCounts(msgspec.Struct, frozen=True):
     allocations: tuple[Allocation, ...]
     """What the unfinished machines use."""
     is_due: bool
-    """Whether a machine is old enough for a proof by age, or to show that this host is sound."""
+    """Whether a machine is old enough for a proof or evidence, or to show that this host is sound."""
     changes_at: float
     """When any count changes next if nothing else happens."""
 
@@ -203,6 +221,7 @@ def count_machines(
     *,
     proof_seconds: float,
     age_needed: float,
+    evidence_age: float = math.inf,
     good_until: float,
     now: float,
 ) -> MachineCounts:
@@ -213,17 +232,18 @@ def count_machines(
         window: The current window.
         proof_seconds: How long a machine may go without a verdict.
         age_needed: The age at which a machine counts as proven; infinity if age proves nothing.
+        evidence_age: The age that is evidence of work.
         good_until: Until when this host needs no new good verdict.
         now: The time.
     """
     running = starting = processors_running = processors_starting = 0
-    unproven = successors = proven_running = leaving = jobs = 0
+    unproven = successors = waiting = proven_running = leaving = jobs = 0
     is_due = False
     changes_at = math.inf
     for machine in machines:
         if machine.ended_at is not None:
             continue
-        is_proven = machine.proved_at is not None
+        is_proven = machine.proved_at is not None or machine.has_evidence
         started_at = machine.started_at
         jobs += 0 if is_proven and not machine.is_serving else machine.jobs
         if started_at is None:
@@ -234,7 +254,8 @@ def count_machines(
             processors_running += machine.processors
             proven_running += is_proven
             leaving += machine.processors * machine.is_leaving
-            due_at = math.inf if is_proven else started_at + age_needed
+            age = age_needed if machine.has_outlived else min(age_needed, evidence_age)
+            due_at = started_at + age if machine.proved_at is None else math.inf
             if good_until < (good_at := started_at + GOOD_VERDICT_SECONDS) < due_at:
                 due_at = good_at
             if due_at <= now:
@@ -244,6 +265,7 @@ def count_machines(
         if not is_proven and now < (until := machine.verdict_due_at(proof_seconds)):
             unproven += 1
             successors += machine.is_successor
+            waiting += machine.sign is Sign.WAITS
             changes_at = min(changes_at, until)
     row = replace(
         _count_tickets(machines, window, proof_seconds, now),
@@ -253,12 +275,22 @@ def count_machines(
         processors_starting=processors_starting,
         unproven=unproven,
         successors=successors,
+        machines_waiting=waiting,
         proven_running=proven_running,
         processors_leaving=leaving,
         jobs_unproven=jobs,
         workers=_count_workers(machines),
     )
     return MachineCounts(row, tuple(_allocations(machines)), is_due, changes_at)
+
+
+def count_proven_earlier(machines: Iterable[OwnMachine], identity: WindowIdentity) -> int:
+    """Return how many running machines have work, and were started before this window."""
+    return sum(
+        machine.running and (machine.proved_at is not None or machine.has_evidence)
+        for machine in machines
+        if (machine.ticket.window_number, machine.ticket.window_opener) != identity
+    )
 
 
 def _count_workers(machines: Iterable[OwnMachine]) -> Workers | None:
@@ -293,12 +325,14 @@ def _count_tickets(
     taken = {
         machine.ticket.number
         for machine in on_tickets
-        if machine.used_ticket or (machine.unfinished and now < machine.verdict_due_at(proof_seconds))
+        if machine.used_ticket
+        or machine.has_evidence
+        or (machine.unfinished and now < machine.verdict_due_at(proof_seconds))
     }
     return TargetRow(
         target="",
         window=window,
         tickets=sum(1 << number for number in taken),
-        proofs=sum(machine.proved_at is not None for machine in on_tickets),
+        proofs=sum(machine.proved_at is not None or machine.has_evidence for machine in on_tickets),
         noworks=sum(machine.end_kind in {EndKind.NOWORK, EndKind.EMPTIED} for machine in on_tickets),
     )

@@ -284,7 +284,10 @@ class Scheduler:
             announce_need(self.capacity, self.only_elsewhere)
 
     def _update(self, target: ScheduledTarget, now: float) -> None:
-        scale = Scale(self.space_processors) if self.rules.by_size else ANY_SCALE
+        weighs_evidence = self.rules.weighs_evidence and target.definition.is_probed
+        scale = (
+            Scale(self.space_processors, weighs_evidence=weighs_evidence) if self.rules.by_size else ANY_SCALE
+        )
         find_contention = partial(self._with_contention, scale, target)
         self.effects += target.space.update(self.settings, self.members(now), scale, find_contention, now)
 

@@ -89,10 +89,14 @@ class SelfCheck(msgspec.Struct):
     def note_proof(self, machine: OwnMachine, now: float) -> None:
         """Note that a machine found work. That is not enough where jobs have failed after it."""
         self.verdicts.add(now, found=1)
-        self.nowork_at = None
-        self.nowork_strikes = 0
+        self.forget_noworks()
         if not self.failed_jobs.count:
             self.note_success(machine)
+
+    def forget_noworks(self) -> None:
+        """Note that machines can find work here."""
+        self.nowork_at = None
+        self.nowork_strikes = 0
 
     def note_success(self, machine: OwnMachine) -> None:
         """Note that a machine did well. One from before the failures says nothing about them."""

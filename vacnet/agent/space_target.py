@@ -452,6 +452,7 @@ class SpaceTarget(msgspec.Struct):
         learned = local.learn(
             status.proof_age_seconds, status.nowork_life_seconds, status.proof_started_at, now
         )
+        learned |= local.compare_with(status, weighs_evidence=self._scale.weighs_evidence)
         passed = local.pass_time(now)
         if not status.jobs_set_aside:  # jobs above those say nothing about them
             local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)

@@ -374,9 +374,14 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         return self.idle_seconds > 0
 
     @property
+    def is_probed(self) -> bool:
+        """Whether only its machines can find out if it has work."""
+        return not self.has_count and not self.is_long_running
+
+    @property
     def accepts_evidence(self) -> bool:
         """Whether the CPU time and age of its machines may show that they have work."""
-        return self.proof is Proof.FIZZLE and not self.has_count and not self.is_long_running
+        return self.proof is Proof.FIZZLE and self.is_probed
 
     @property
     def is_replaced(self) -> bool:

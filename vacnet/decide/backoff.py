@@ -51,6 +51,8 @@ class Scale(msgspec.Struct, frozen=True):
     """Whether other targets could use the processors that a probe takes."""
     empty_targets: int = 1
     """How many targets had no work when they were last probed, this one included."""
+    weighs_evidence: bool = False
+    """As in `Rules`, and only for a target without a count."""
 
 
 ANY_SCALE = Scale()
@@ -59,6 +61,8 @@ ANY_SCALE = Scale()
 
 FILL_SECONDS = 300.0
 """A target should fill an empty space in this time, or in two rounds of proofs if those take longer."""
+GENTLE_FILL_SECONDS = 900.0
+"""The same with evidence, which comes so soon that doubling is quick enough. Larger steps overshoot."""
 ROUNDS_MIN = 2
 GAIN_MAX = 16
 """Limits the useless machines that a single proof can start."""
@@ -74,7 +78,8 @@ def gain_of(target: Target, scale: Scale, proof_seconds: float) -> int:
     rounds that `FILL_SECONDS` allows is that root of the places, less one.
     """
     places = scale.processors // target.min_processors
-    rounds = max(ROUNDS_MIN, FILL_SECONDS / max(1.0, proof_seconds))
+    fill_seconds = GENTLE_FILL_SECONDS if scale.weighs_evidence else FILL_SECONDS
+    rounds = max(ROUNDS_MIN, fill_seconds / max(1.0, proof_seconds))
     wanted = math.ceil(math.pow(places, 1 / rounds)) - 1
     return max(target.gain, min(GAIN_MAX, wanted))
 
@@ -101,6 +106,11 @@ def too_many_noworks(proofs: int, noworks: int) -> bool:
     While probing, one is enough.
     """
     return noworks * PROOFS_PER_NOWORK > proofs
+
+
+def too_many_waiting(proofs: int, waiting: int) -> bool:
+    """Return whether so many machines wait that the target should not grow. They may yet find work."""
+    return too_many_noworks(proofs, waiting)
 
 
 def uncontradicted_limit(unproven: int, machines: int) -> float:

@@ -11,6 +11,7 @@ WORKERS_VERSION = 3
 DEMAND_VERSION = 4
 MEMORY_VERSION = 5
 RESOURCES_VERSION = 6
+EVIDENCE_VERSION = 7
 
 
 class Rules(msgspec.Struct, frozen=True):
@@ -41,6 +42,11 @@ class Rules(msgspec.Struct, frozen=True):
     def shares_resources(self) -> bool:
         """Whether shares apply to all resources, idle workers give way, and busy ones take turns."""
         return self.version >= RESOURCES_VERSION
+
+    @property
+    def weighs_evidence(self) -> bool:
+        """Whether targets without a count grow by evidence of work, and in smaller steps."""
+        return self.version >= EVIDENCE_VERSION
 
     def choice_seconds(self, processors: int) -> float:
         """Return how long a factory with this many processors pauses between two choices."""

@@ -21,7 +21,15 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.config.model import Target
-from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState, gain_of, state_of, tickets_available
+from vacnet.decide.backoff import (
+    ANY_SCALE,
+    Scale,
+    WindowState,
+    gain_of,
+    state_of,
+    tickets_available,
+    too_many_waiting,
+)
 from vacnet.decide.demand import Demand
 from vacnet.decide.rollout import is_under_way
 from vacnet.gossip.rows import NO_CLAIM, NO_ROLLOUT, NOT_COUNTED, RESERVATION, BackoffWindow, TargetRow
@@ -79,6 +87,8 @@ class Sums(NamedTuple):
     workers_occupied: int = 0
     jobs_running: int = 0
     machines_silent: int = 0
+    machines_waiting: int = 0
+    proven_earlier: int = 0
 
 
 class QueueAnswer(NamedTuple):
@@ -111,6 +121,8 @@ class Maxima(NamedTuple):
     version: int = 0
     wants_trial: bool = False
     """These two are of live factories only."""
+    empty_seconds: float = 0.0
+    empty_cpu_seconds: float = 0.0
 
 
 class TargetTotals:
@@ -217,6 +229,7 @@ class TargetTotals:
 def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
     unproven = successors = proven = running = starting = processors = awaited = starts = jobs = doubted = 0
+    waiting = proven_earlier = 0
     work = leaving = possible = 0.0
     counted: list[TargetReport] = []
     for report in reports:
@@ -226,6 +239,8 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         taken = row.processors_running + row.processors_starting
         if report.live:
             proven += row.proven_running
+            proven_earlier += row.proven_earlier
+            waiting += row.machines_waiting
             unproven += row.unproven
             successors += row.successors
             taken += row.processors_claimed
@@ -259,6 +274,8 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         jobs_unproven=jobs,
         jobs_doubted=doubted,
         machines_silent=sum([one.row.machines_running + one.row.machines_starting for one in silent]),
+        machines_waiting=waiting,
+        proven_earlier=proven_earlier,
         **_sums_of_workers(reports),
     )
 
@@ -304,6 +321,8 @@ def _maxima(reports: Collection[TargetReport]) -> Maxima:
         proof_started_at=max(starts, default=NEVER),
         proof_age_seconds=max([row.proof_age_seconds for row in rows], default=NEVER),
         nowork_life_seconds=max([row.nowork_life_seconds for row in rows], default=NEVER),
+        empty_seconds=max([row.empty_seconds for row in rows], default=0.0),
+        empty_cpu_seconds=max([row.empty_cpu_seconds for row in rows], default=0.0),
     )
 
 
@@ -422,6 +441,11 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The running and starting machines of factories that are not live."""
     jobs_set_aside: int = 0
     """The part of the count that machines could not take."""
+    machines_waiting: int = 0
+    proven_earlier: int = 0
+    empty_seconds: float = 0.0
+    empty_cpu_seconds: float = 0.0
+    """These four are explained in `TargetRow`."""
     demand: Demand = Demand()
 
     @property
@@ -462,11 +486,19 @@ def status_from_totals(
     )
     gain = gain_of(target, scale, proof_at - proof_started_at if proof_started_at > NEVER else 0.0)
     state = state_of(window, totals.sums.proofs, gain, now)
+    available = 0 if state is WindowState.BACK_OFF else tickets_available(totals.sums.proofs, gain)
+    if (
+        available > 1
+        and not window.open
+        and too_many_waiting(totals.sums.proofs, totals.sums.machines_waiting)
+    ):
+        state = WindowState.GROWING
+        available = 0
     return TargetStatus(
         target=target,
         window=window,
         state=state,
-        available=(0 if state is WindowState.BACK_OFF else tickets_available(totals.sums.proofs, gain)),
+        available=available,
         taken=totals.tickets_taken(),
         claims=_claims(totals.claims.values(), target, now) if totals.claims else (),
         reservations=_reservations(totals.reservations.values(), now) if totals.reservations else (),
@@ -475,6 +507,8 @@ def status_from_totals(
         proof_started_at=None if proof_started_at == NEVER else proof_started_at,
         proof_age_seconds=max(0.0, proof_age_seconds),
         nowork_life_seconds=max(0.0, nowork_life_seconds),
+        empty_seconds=totals.maxima.empty_seconds,
+        empty_cpu_seconds=totals.maxima.empty_cpu_seconds,
         gain=gain,
         answer=answer,
         answered_at=answered_at,

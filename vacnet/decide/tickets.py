@@ -21,7 +21,7 @@ from functools import lru_cache
 import msgspec
 
 from vacnet.config.model import Target
-from vacnet.decide.backoff import WindowState
+from vacnet.decide.backoff import UNCONTRADICTED_MIN, WindowState, too_many_waiting
 from vacnet.decide.target_status import Claim, TargetStatus
 from vacnet.gossip.rows import NO_CLAIM, BackoffWindow, initial_window
 
@@ -195,8 +195,13 @@ def choice_seconds(processors: int) -> float:
 
 
 def proven(status: TargetStatus) -> int:
-    """Return how many machines have work. A successor counts as having work until it proves otherwise."""
-    return status.proven_running + status.successors
+    """Return how many machines of this window have work. A successor has, until it proves otherwise."""
+    return status.proven_running - status.proven_earlier + status.successors
+
+
+def seems_empty(status: TargetStatus) -> bool:
+    """Return whether most of an open target's new machines only wait, so that no further one starts."""
+    return status.machines_waiting >= max(UNCONTRADICTED_MIN, status.unproven / 2)
 
 
 def looking(status: TargetStatus) -> int:
@@ -209,7 +214,12 @@ def allowance(status: TargetStatus, processors: int) -> float:
     """Return how many unproven machines an open target may have in a space of `processors`."""
     if status.demand.is_known:
         return status.demand.waiting
-    return max(ALLOWANCE_MIN, ALLOWANCE_PART * processors, status.gain * proven(status))
+    if seems_empty(status):
+        return 0
+    least = max(ALLOWANCE_MIN, ALLOWANCE_PART * processors)
+    if too_many_waiting(proven(status), status.machines_waiting):
+        return least
+    return max(least, status.gain * proven(status))
 
 
 GROWTH_PROOFS = 1.5

@@ -82,23 +82,25 @@ def _is_later_answer(before: TargetRow, after: TargetRow) -> bool:
 def is_urgent(before: TargetRow | None, after: TargetRow, owner: str) -> bool:
     """Return whether other factories need this change at once.
 
-    They do if `owner` opened a window, set a hold, changed a claim, ticket or proof, found a queue newly
-    empty or no longer so, takes more processors back, or saw a successor fail. Counts, messages and free room
-    can wait and be sent together, and so can copies of another factory's window. Otherwise 1,000 machines
-    that find an empty queue at the same time would cause N^2 urgent datagrams.
+    They do if `owner` opened a window, set a hold, changed a claim, ticket or proof, saw a machine on a
+    ticket wait, found a queue newly empty or no longer so, takes more processors back, or saw a successor
+    fail. Counts, messages and free room can wait and be sent together, and so can copies of another factory's
+    window. Otherwise 1,000 machines that find an empty queue at the same time would cause N^2 urgent
+    datagrams.
     """
     if before is None:  # a new target may be claimed at once; its window and hold can wait
         before = TargetRow(target=after.target, window=after.window, hold=after.hold)
     held = before.hold.identity != after.hold.identity and after.hold.author == owner
     opened = before.window.identity != after.window.identity and after.window.opener == owner
     taken = (before.claim, before.tickets, before.proofs) != (after.claim, after.tickets, after.proofs)
+    waits = after.machines_waiting > before.machines_waiting and not after.window.open
     queue_changed = bool(before.waiting) != bool(after.waiting)
     takes_back = (
         after.processors_awaited > before.processors_awaited
         or after.processors_leaving > before.processors_leaving
     )
     has_failed = after.rollout.failed > before.rollout.failed
-    return not after.gone and (held or opened or taken or queue_changed or takes_back or has_failed)
+    return not after.gone and (held or opened or taken or waits or queue_changed or takes_back or has_failed)
 
 
 def is_same_answer(before: TargetRow | None, after: TargetRow, now: float) -> bool:

@@ -34,6 +34,7 @@ from vacnet.gossip.wire_rows import (
     WireFactory,
     WireHold,
     WireJobs,
+    WirePilots,
     WireReplaced,
     WireShared,
     WireTarget,
@@ -47,6 +48,7 @@ MIB = 1 << 20
 ASKS_LAST, DOUBTED, MOVED, RUNS_VERSION, WANTS_TRIAL = 1, 2, 4, 8, 16
 """The bits of a row's `marks`."""
 _ASKING = tuple(Asking)
+_NO_PILOTS = WirePilots(0, 0, 0, 0)
 AGES = (
     "claim_age",
     "message_age",
@@ -167,6 +169,16 @@ def _replaced_to_wire(replaced: Replaced) -> WireReplaced:
     return WireReplaced(clamp(streak, constants.U7_MAX), *marks)
 
 
+def _pilots_to_wire(row: TargetRow) -> WirePilots | None:
+    pilots = WirePilots(
+        empty_life=clamp(round(row.empty_seconds * 10)),
+        empty_cpu=clamp(round(row.empty_cpu_seconds * 10)),
+        machines_waiting=clamp(row.machines_waiting, constants.CODE_MAX),
+        proven_earlier=clamp(row.proven_earlier, constants.CODE_MAX),
+    )
+    return None if pilots == _NO_PILOTS else pilots
+
+
 def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
     """Convert a target's row for the wire."""
     wire = WireTarget(
@@ -211,6 +223,7 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         use=None if row.use is None else _use_to_wire(row.use, now),
         rollout=rollout_to_wire(row.rollout),
         settings_version=clamp(row.version) or None,
+        pilots=_pilots_to_wire(row),
     )
     return _add_queue_to_wire(wire, row, now)
 
@@ -243,6 +256,7 @@ def _add_queue_to_wire(wire: WireTarget, row: TargetRow, now: float) -> WireTarg
 
 def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
     """Convert a target's received row; its times are then on this host's clock."""
+    pilots = wire.pilots or _NO_PILOTS
     row = TargetRow(
         target=wire.target,
         window=window_from_wire(wire.window, now),
@@ -284,6 +298,10 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         version=wire.settings_version or 0,
         use=None if wire.use is None else _use_from_wire(wire.use, now),
         rollout=rollout_from_wire(wire.rollout),
+        empty_seconds=pilots.empty_life / 10,
+        empty_cpu_seconds=pilots.empty_cpu / 10,
+        machines_waiting=pilots.machines_waiting,
+        proven_earlier=pilots.proven_earlier,
     )
     return _add_queue_to_row(row, wire, now)
 

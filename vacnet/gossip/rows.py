@@ -325,6 +325,7 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     unproven: int = 0
     """Running or starting machines that have not proved yet, but may still do so in time."""
     proven_running: int = 0
+    """Here and in all fields about proofs, evidence of work counts as a proof while it lasts."""
     tickets: int = 0
     """Bit k is set if the factory holds or has used ticket k."""
     proofs: int = 0
@@ -407,6 +408,13 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Whether this host can run that version, at the latest when it has room."""
     wants_trial: bool = False
     """Whether a command on this host waits until a worker of the newest version has run."""
+    empty_seconds: float = 0.0
+    empty_cpu_seconds: float = 0.0
+    """The longest life and the most CPU time of recent machines without work here; 0 if not known."""
+    machines_waiting: int = 0
+    """Unproven machines that are idle at an age at which others have shown their work."""
+    proven_earlier: int = 0
+    """The part of `proven_running` that was started in earlier windows."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):

@@ -143,6 +143,15 @@ class WireReplaced(Struct, array_like=True, frozen=True, gc=False):
     successor_is_faulty: bool
 
 
+class WirePilots(Struct, array_like=True, frozen=True, gc=False):
+    """The fields of a `TargetRow` that only targets without a count use."""
+
+    empty_life: Age
+    empty_cpu: Age
+    machines_waiting: U16
+    proven_earlier: U16
+
+
 class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     """A `TargetRow` on the wire, with the version at which its factory wrote it."""
 
@@ -201,6 +210,7 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     replaced: WireReplaced | None = None
     replaced_age: Age | None = None
     settings_version: U32 | None = None
+    pilots: WirePilots | None = None
 
 
 class WireCondition(Struct, array_like=True, frozen=True):
