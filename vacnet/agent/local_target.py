@@ -156,7 +156,7 @@ class LocalTarget(msgspec.Struct):
         self.times.own_nowork_life.note(0.0, news_at)
         if is_forgotten := before != self.times.own_nowork_life.seconds:
             self.invalidate_counts()
-        return self.evidence.forget(news_at) or is_forgotten
+        return is_forgotten
 
     def adopt(self, window: BackoffWindow) -> None:
         """Merge a window into this factory's, and forget machines that ended under an older one."""
@@ -168,6 +168,7 @@ class LocalTarget(msgspec.Struct):
                 if machine.unfinished or (machine.used_ticket and machine.under(merged.identity))
             }
             self.vacancies = []
+            self.evidence.begin_window(merged.number)
             self.jobs.set_aside.begin(0, merged.opened_at)
             if merged.is_woken:
                 self.end_pauses(merged.opened_at)
@@ -335,7 +336,7 @@ class LocalTarget(msgspec.Struct):
         elif kind in (EndKind.LOCAL_ERROR, EndKind.SILENT):
             self._end_badly(machine, outcome, now)
         if self.target.accepts_evidence:
-            self.evidence.note_end(machine, lived_seconds, now)
+            self.evidence.note_end(machine, lived_seconds, self.window.number)
         if outcome.kind is Kind.ERROR:
             self.self_check.note_error(machine, outcome, now)
         if machine.proved_at is not None:
@@ -566,8 +567,8 @@ class LocalTarget(msgspec.Struct):
             uncontradicted=len(self.nowork_ends),
             proof_age_seconds=self.times.proof_age_seconds,
             nowork_life_seconds=self.times.own_nowork_life.seconds,
-            empty_seconds=self.evidence.empty_life.seconds,
-            empty_cpu_seconds=self.evidence.empty_cpu.seconds,
+            empty_seconds=self.evidence.empty.seconds,
+            empty_cpu_seconds=self.evidence.empty.cpu_seconds,
             error_code=self.error_code,
             error_at=self.error_at,
             verdict_at=self.verdict_at,

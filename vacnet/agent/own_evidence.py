@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 
 import msgspec
 
-from vacnet.agent.learned_times import Longest
 from vacnet.agent.own_machine import EndKind, OwnMachine, Sign
 from vacnet.decide.evidence import Comparison
 
 SECONDS_MIN = 0.1
 """The least that a row can tell from "unknown"."""
+WINDOWS_KEPT = 10
+"""Empty machines are remembered for so many windows, and so for as many probes, however long those take."""
+
+
+class EmptyMachines(msgspec.Struct, frozen=True):
+    """The longest life and the most CPU time of some machines without work; 0 if that is not known."""
+
+    seconds: float = 0.0
+    cpu_seconds: float = 0.0
 
 
 class OwnEvidence(msgspec.Struct):
@@ -19,9 +28,9 @@ class OwnEvidence(msgspec.Struct):
 
     comparison: Comparison | None = None
     """None while evidence does not count."""
-    empty_life: Longest = msgspec.field(default_factory=Longest)
-    empty_cpu: Longest = msgspec.field(default_factory=Longest)
-    """Of this host's machines only, as in `LearnedTimes`."""
+    empty: EmptyMachines = EmptyMachines()
+    """Those of this host only. If it repeated those of others, one that hung would never be forgotten."""
+    _by_window: dict[int, EmptyMachines] = msgspec.field(default_factory=dict)
 
     @property
     def age_needed(self) -> float:
@@ -38,7 +47,7 @@ class OwnEvidence(msgspec.Struct):
         waits = cpu.is_idle and self.comparison.shows_waiting(machine.started_at, now)
         return Sign.WAITS if waits else Sign.NONE
 
-    def note_end(self, machine: OwnMachine, lived_seconds: float, now: float) -> None:
+    def note_end(self, machine: OwnMachine, lived_seconds: float, window_number: int) -> None:
         """Learn from a machine that had no work.
 
         One that failed on this host counts only if it seemed to work. Otherwise pilots that hang and then
@@ -46,13 +55,21 @@ class OwnEvidence(msgspec.Struct):
         """
         has_failed = machine.end_kind in {EndKind.LOCAL_ERROR, EndKind.SILENT} and machine.proved_at is None
         if machine.end_kind is EndKind.NOWORK or (has_failed and machine.has_had_evidence):
-            self.empty_life.note(max(SECONDS_MIN, lived_seconds), now)
-            if machine.cpu.is_measured:
-                self.empty_cpu.note(max(SECONDS_MIN, machine.cpu.seconds), now)
+            cpu_seconds = max(SECONDS_MIN, machine.cpu.seconds) if machine.cpu.is_measured else 0.0
+            ended = EmptyMachines(max(SECONDS_MIN, lived_seconds), cpu_seconds)
+            self._by_window[window_number] = _most([ended, self._by_window.get(window_number, ended)])
+            self.empty = _most(self._by_window.values())
 
-    def forget(self, news_at: float) -> bool:
-        """Forget machines that ended long before the last back-off began; return whether there were any."""
-        before = self.empty_life.seconds, self.empty_cpu.seconds
-        self.empty_life.note(0.0, news_at)
-        self.empty_cpu.note(0.0, news_at)
-        return before != (self.empty_life.seconds, self.empty_cpu.seconds)
+    def begin_window(self, number: int) -> None:
+        """Forget the machines of windows that are long past."""
+        self._by_window = {
+            past: one for past, one in self._by_window.items() if number - past <= WINDOWS_KEPT
+        }
+        self.empty = _most(self._by_window.values())
+
+
+def _most(machines: Collection[EmptyMachines]) -> EmptyMachines:
+    return EmptyMachines(
+        max((one.seconds for one in machines), default=0.0),
+        max((one.cpu_seconds for one in machines), default=0.0),
+    )

@@ -17,16 +17,17 @@ import msgspec
 from vacnet.decide.target_status import TargetStatus
 
 CPU_FACTOR = 1.25
-CPU_MARGIN_SECONDS = 10.0
-"""With a greater factor, a guest that boots for three minutes would have to work for more than two."""
-LIFE_FACTOR = 1.5
+"""With a greater factor, a guest that boots for five minutes would have to work for more than two."""
+CPU_MARGIN_SECONDS = 20.0
+LIFE_FACTOR = 2.0
+"""PanDA's pilot sleeps at random, and so lives for 130 to 390 s without a job."""
 LIFE_SECONDS_MIN = 60.0
 """If empty machines end within seconds, a slow answer of their server must not look like work."""
 LASTING_SECONDS = 90.0
 """While there is nothing to compare with, a machine must be busy for longer than a benchmark usually runs."""
 LASTING_TICKETS = 3
 """Even that may be a boot, so it counts only on the first tickets of a window."""
-WAITING_PART = 0.8
+WAITING_PART = 0.75
 """An idle machine waits after this part of the time that a proof takes. So it is known to wait before those
 that started with it show their work, and add tickets."""
 ROUND_SECONDS = 10.0
