@@ -72,6 +72,8 @@ class AgentSpace:
                 rng=Random(rng.random()),
                 watch=watch,
                 extra_boot_seconds=kind.extra_boot_seconds,
+                speed=site.speed(kind),
+                measures_cpu=kind.measures_cpu,
             )
             for number, kind in enumerate(site.each())
         ]

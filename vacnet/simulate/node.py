@@ -150,6 +150,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     watch: Callable[[str, object, float], None]
     """Called with the factory's name, an effect or the end of a machine, and the time."""
     extra_boot_seconds: float = 0.0
+    speed: float = 1.0
+    measures_cpu: bool = True
     measure_seconds: float = MEASURE_SECONDS
     """How often it measures the CPU time of young machines."""
     agent: Agent | None = None
@@ -304,7 +306,9 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             extra_boot_seconds=self.extra_boot_seconds,
             stays=target.is_long_running,
             waits=target.spare_machines > 0,
-            is_measured=True,
+            speed=self.speed,
+            is_measured=self.measures_cpu,
+            on_user_data=lambda: self._change(uuid, MachineStarted(uuid), silent=False),
             on_proof=lambda: self._prove(uuid),
             on_end=lambda code: self.end_machine(uuid, f"{code} toy", target.fizzle_seconds),
         )
@@ -351,8 +355,9 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             self.end_machine(effect.uuid, "", 0.0, stopped=effect.reason)
 
     def _started(self, uuid: str) -> None:
-        if uuid in self.workers:
-            self._change(uuid, MachineStarted(uuid), started_at=self.now)
+        if worker := self.workers.get(uuid):
+            silent = worker.is_silent
+            self._change(uuid, MachineStarted(uuid, silent), started_at=self.now, silent=silent)
             self._begin_measuring(uuid)
 
     def _begin_measuring(self, uuid: str) -> None:
@@ -413,7 +418,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             self.workloads[machine.target].stop(worker)
         lived = self.now - (machine.started_at or machine.created_at)
         by_age = {target.name for target in self.settings.targets if target.proof is Proof.FIZZLE}
-        showed_work = machine.proved_at is not None or (machine.target in by_age and lived >= fizzle_seconds)
+        is_old = machine.target in by_age and lived >= fizzle_seconds and not machine.silent
+        showed_work = machine.proved_at is not None or is_old
         outcome = outcome_of(message, lived, fizzle_seconds, stopped=stopped, showed_work=showed_work)
         cpu_seconds = worker.cpu.read(self.clock.now) if worker and worker.cpu else None
         event = MachineEnded(uuid, outcome, lived, cpu_seconds=cpu_seconds)

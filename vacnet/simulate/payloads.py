@@ -13,9 +13,10 @@ import msgspec
 
 from vacnet.config.model import Proof, Target
 from vacnet.simulate.clock import Clock
-from vacnet.simulate.cpu import JOB_LOAD, START_UP_SECONDS, CpuMeter
+from vacnet.simulate.cpu import COPYING_LOAD, GUEST_LOAD, JOB_LOAD, CpuMeter
 from vacnet.simulate.jobs import JobQueue
 from vacnet.simulate.site import Payload, Site
+from vacnet.simulate.start_up import StartUp, Steps
 
 DONE, EMPTY, DEADLINE = 200, 300, 100
 """The codes with which machines end: the work is done, there was no work, the deadline came first."""
@@ -23,6 +24,8 @@ START_SECONDS = 0.2
 """How long an engine takes to start a machine, which then boots."""
 PROOF_SECONDS = 60.0
 """When a machine writes `job_started` or its first heartbeat, unless the payload has another time."""
+SILENT_PART = 0.5
+"""A guest asks for its user_data after this part of its boot."""
 ENDLESS_JOBS = 1_000_000
 """What `work_command` prints for a queue that never runs dry."""
 
@@ -36,8 +39,11 @@ class Worker(msgspec.Struct, eq=False, kw_only=True):
     on_end: Callable[[int], None]
     """Called with the code of its shutdown message."""
     on_proof: Callable[[], None] = lambda: None
+    on_user_data: Callable[[], None] = lambda: None
     extra_boot_seconds: float = 0.0
     """That of its host."""
+    speed: float = 1.0
+    """That of its host; see `Site.speed`."""
     leave_by: float = math.inf
     """Its `shutdowntime`, once it was asked to leave."""
     jobs: int = 0
@@ -50,6 +56,8 @@ class Worker(msgspec.Struct, eq=False, kw_only=True):
     is_measured: bool = False
     cpu: CpuMeter | None = None
     """From its start on, if it `is_measured`."""
+    is_silent: bool = False
+    """Whether it is a guest that has yet to ask for its user_data."""
     has_booted: bool = False
     is_over: bool = False
 
@@ -72,7 +80,10 @@ class Workload:
         self.running = self.moves = 0
         """Jobs that run, and how often one has begun or ended."""
         self._rng = Random(f"{seed} {target.name}")
-        self._cpu_rng = Random(f"{seed} {target.name} CPU time")
+        self._load_rng = Random(f"{seed} {target.name} loads")
+        self._noise_rng = Random(f"{seed} {target.name} noise")
+        """For the meters alone, so that how often they are read changes nothing else."""
+        self._start_up = StartUp(payload, f"{seed} {target.name}")
         self._booting: set[Worker] = set()
         self._listening: dict[Worker, None] = {}
         """Workers that stay, and have a free slot; oldest first."""
@@ -95,14 +106,20 @@ class Workload:
 
     def start(self, worker: Worker) -> None:
         """Boot the worker of a machine that was just decided on."""
-        if worker.is_measured:
-            worker.cpu = CpuMeter(rng=self._cpu_rng, processors=worker.processors, read_at=self.clock.now)
         self._booting.add(worker)
         self._expect(self.payload.slots(worker.processors))
         boot_seconds = START_SECONDS + self._rng.uniform(*self.payload.boot_seconds)
-        if worker.cpu:
-            worker.cpu.add_burst(self._cpu_rng.uniform(*START_UP_SECONDS), self.clock.now)
-        self._after(boot_seconds + worker.extra_boot_seconds, worker, self._look)
+        boot_seconds += worker.extra_boot_seconds
+        steps = self._start_up.draw(
+            worker.factory, worker.speed, worker.processors, boot_seconds, self.clock.now
+        )
+        if worker.is_measured:
+            self._use_cpu(worker, steps)
+        if steps.guest.seconds:
+            worker.is_silent = True
+            self._add_load(worker, GUEST_LOAD)
+            self._after(START_SECONDS + SILENT_PART * steps.guest.seconds, worker, self._ask_for_user_data)
+        self._after(boot_seconds + steps.extra_seconds, worker, self._look)
 
     def stop(self, worker: Worker) -> None:
         """End a worker without a message. Its jobs are lost."""
@@ -148,6 +165,19 @@ class Workload:
 
     # --- one worker -------------------------------------------------------------------------------------
 
+    def _use_cpu(self, worker: Worker, steps: Steps) -> None:
+        at = self.clock.now
+        worker.cpu = CpuMeter(rng=self._noise_rng, processors=worker.processors, read_at=at)
+        for seconds, load in steps:
+            if seconds and load:
+                self.clock.at(at, self._add_load, worker, load)
+                self.clock.at(at + seconds, self._add_load, worker, -load)
+            at += seconds
+
+    def _ask_for_user_data(self, worker: Worker) -> None:
+        worker.is_silent = False
+        worker.on_user_data()
+
     def _look(self, worker: Worker) -> None:
         """Ask the queue for the first time."""
         self._has_booted(worker)
@@ -156,6 +186,9 @@ class Workload:
         is_odd = chance - payload.error_part < (1.0 - payload.error_part) * payload.odd_300_part
         if chance < payload.error_part:
             self._end(worker, payload.error_code)
+        elif self._load_rng.random() < payload.spinning_part:
+            self._add_load(worker, 1.0)
+            self.clock.at(worker.deadline_at, self._end, worker, DEADLINE)
         elif worker.stays:
             self._take_more(worker)
         elif worker.waits and not is_odd and not self.queue.waiting(self.clock.now):
@@ -164,7 +197,25 @@ class Workload:
         elif is_odd or not self.queue.waiting(self.clock.now):
             if self.target.proof is Proof.HEARTBEAT:  # heartbeats are written even without work
                 self.clock.after(PROOF_SECONDS, worker.on_proof)
-            self._after(payload.empty_seconds, worker, lambda _: self._end(worker, EMPTY))
+            self._wait(worker, payload.empty_seconds, None if is_odd else payload.ask_again_seconds)
+        else:
+            self._take_first(worker)
+
+    def _wait(self, worker: Worker, seconds: float, ask_again_seconds: float | None) -> None:
+        """Let a worker without a job end after `seconds`, unless it asks again and gets one."""
+        if ask_again_seconds and ask_again_seconds < seconds:
+            self._after(
+                ask_again_seconds, worker, lambda _: self._ask_again(worker, seconds - ask_again_seconds)
+            )
+        else:
+            code = self.payload.drained_code if worker.jobs_done else EMPTY
+            self._after(seconds, worker, lambda _: self._end(worker, code))
+
+    def _ask_again(self, worker: Worker, seconds_left: float) -> None:
+        if not self.queue.waiting(self.clock.now):
+            self._wait(worker, seconds_left, self.payload.ask_again_seconds)
+        elif worker.jobs_done:
+            self._take_more(worker)
         else:
             self._take_first(worker)
 
@@ -178,15 +229,18 @@ class Workload:
         self._take_more(worker)
 
     def _take_more(self, worker: Worker) -> None:
-        """Let a worker fill its slots. One that has no job then ends, unless it waits for a signal."""
+        """Let a worker fill its slots. One that has no job then ends, unless it stays or asks again."""
         while self._wants_job(worker) and self.queue.waiting(self.clock.now):
             self._run_job(worker)
-        if not worker.jobs and not (worker.stays and self._wants_job(worker)):
-            self._end(worker, self.payload.drained_code if self._wants_job(worker) else DONE)
-        elif self._wants_job(worker):
+        wants_job = self._wants_job(worker)
+        if wants_job and (worker.jobs or worker.stays):
             self._listening[worker] = None
-        else:
-            self._listening.pop(worker, None)
+            return
+        self._listening.pop(worker, None)
+        if wants_job and self.payload.ask_again_seconds:
+            self._wait(worker, self.payload.empty_seconds, self.payload.ask_again_seconds)
+        elif not worker.jobs:
+            self._end(worker, self.payload.drained_code if wants_job else DONE)
 
     def _has_free_slot(self, worker: Worker) -> bool:
         return worker.jobs < self.payload.slots(worker.processors)
@@ -201,9 +255,14 @@ class Workload:
 
     def _run_job(self, worker: Worker) -> None:
         self._count_job(worker, 1)
-        load = self._cpu_rng.uniform(*JOB_LOAD) * worker.processors / self.payload.slots(worker.processors)
+        load = self._load_of_job(worker)
         self._add_load(worker, load)
         self._after(self.queue.take(self.clock.now), worker, lambda _: self._job_done(worker, load))
+
+    def _load_of_job(self, worker: Worker) -> float:
+        if self._load_rng.random() < self.payload.copying_part:
+            return self._load_rng.uniform(*COPYING_LOAD)
+        return self._load_rng.uniform(*JOB_LOAD) * worker.processors / self.payload.slots(worker.processors)
 
     def _job_done(self, worker: Worker, load: float) -> None:
         self._add_load(worker, -load)

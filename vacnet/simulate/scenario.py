@@ -97,6 +97,7 @@ TOP: Mapping[str, Check] = {"hours": number(0.05, HOURS_MAX), "trace_from_hour":
 HOSTS: Mapping[str, Check] = {
     "count": integer(1, FACTORIES_MAX),
     "extra_boot_seconds": number(0, DAY_SECONDS),
+    "measures_cpu": boolean(),
     "down_hours": _PERIODS,
     "cut_off_hours": _PERIODS,
     **{
@@ -116,7 +117,11 @@ HOSTS: Mapping[str, Check] = {
 PAYLOAD: Mapping[str, Check] = {
     "work_seconds": _LIFE,
     "boot_seconds": Check("a number of seconds up to 86400, or a [min, max] pair such as [30, 90]", _boot),
+    "guest_boot_seconds": number(0, DAY_SECONDS),
+    "cold_cache_seconds": number(0, DAY_SECONDS),
+    "benchmark_seconds": number(0, DAY_SECONDS),
     "empty_seconds": number(0, DAY_SECONDS),
+    "ask_again_seconds": number(1, DAY_SECONDS),
     "job_started_seconds": number(0, DAY_SECONDS),
     "empty_hours": _PERIODS,
     "jobs": Check("a list of [hour, jobs] pairs, such as [[0, 200], [3, 500]]", _pairs),
@@ -130,6 +135,8 @@ PAYLOAD: Mapping[str, Check] = {
     "signal_seconds": number(0, DAY_SECONDS),
     "drained_code": integer(200, 399),
     "odd_300_part": _PART,
+    "copying_part": _PART,
+    "spinning_part": _PART,
     "error_part": _PART,
     "error_code": integer(400, 999),
 }
@@ -273,3 +280,9 @@ def _check_site(reader: Reader, site: Site) -> None:
             text = f"this gives about {jobs:.0f} jobs, but a target can have at most {JOBS_MAX}"
             path = ("payloads", name, "jobs_per_hour")
             reader.add_problem(path, "scenario.too-large", text, "lower the rate or `hours`")
+        if payload.ask_again_seconds and payload.ask_again_seconds >= payload.empty_seconds:
+            text = (
+                f"a pilot without a job ends after {payload.empty_seconds:g} s, so it would never ask again"
+            )
+            path = ("payloads", name, "ask_again_seconds")
+            reader.add_problem(path, "scenario.never-asks-again", text, "lower it, or raise `empty_seconds`")

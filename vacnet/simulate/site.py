@@ -70,6 +70,8 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     """0 unless they are in reserve."""
     extra_boot_seconds: float = 0.0
     """How much longer their machines take to boot, as a cloud's servers do."""
+    measures_cpu: bool = True
+    """Whether they know the CPU time of their machines. A cloud does not tell it."""
     down_hours: Periods = Periods()
     """When these hosts are off. Their machines are lost."""
     cut_off_hours: Periods = Periods()
@@ -101,8 +103,16 @@ class Payload(msgspec.Struct, frozen=True, kw_only=True):
     """How long a job runs on average."""
     boot_seconds: tuple[float, float] = (5.0, 5.0)
     """The shortest and longest time from a machine's start until it asks its queue for work."""
+    guest_boot_seconds: float = 0.0
+    """How long a guest keeps all its processors busy before `boot_seconds` begin, on the fastest hosts."""
+    cold_cache_seconds: float = 0.0
+    """How long it takes after `boot_seconds` to fill a host's cache, if that is cold."""
+    benchmark_seconds: float = 0.0
+    """How long a machine keeps all its processors busy just before it asks, on the fastest hosts."""
     empty_seconds: float = 60.0
     """How long a machine without work runs before it ends with code 300."""
+    ask_again_seconds: float | None = None
+    """How often it asks meanwhile; None: never. One that `stays` then also waits so after its last job."""
     job_started_seconds: float | None = None
     """How long a machine with work takes to write `job_started`. None: never, or 60 s if `proof` needs it."""
     empty_hours: Periods = Periods()
@@ -127,6 +137,10 @@ class Payload(msgspec.Struct, frozen=True, kw_only=True):
     """The code of a machine that stays, when it finds the queue empty after its work."""
     odd_300_part: float = 0.0
     """The part of machines that end with code 300 although there is work."""
+    copying_part: float = 0.0
+    """The part of jobs that only copy files, and so use hardly any CPU time."""
+    spinning_part: float = 0.0
+    """The part of machines that take no job, but keep one processor busy until their deadline."""
     error_part: float = 0.0
     """The part of all machines that fail with `error_code`."""
     error_code: int = 700
@@ -190,6 +204,11 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
         for kind in self.hosts:
             for _ in range(kind.count):
                 yield kind
+
+    def speed(self, kind: Hosts) -> float:
+        """Return the speed of a kind's processors, where the fastest of the site have 1."""
+        best = max(one.benchmark_per_processor for one in self.hosts)
+        return kind.benchmark_per_processor / best if kind.benchmark_per_processor else 1.0
 
     def up(self, seconds: float) -> list[Hosts]:
         """Return the kinds of hosts that are not down at a time."""

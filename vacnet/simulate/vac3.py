@@ -294,6 +294,7 @@ class Vac3Space:
             processors=placed.processors,
             deadline_at=placed.deadline_at,
             extra_boot_seconds=factory.kind.extra_boot_seconds,
+            speed=self.site.speed(factory.kind),
             on_end=lambda code: self._end(machine, code),
         )
         machine = Vac3Machine(

@@ -109,6 +109,21 @@ def test_mistakes_in_jobs_and_outages():
     wording.check(problems)
 
 
+def test_mistakes_in_what_pilots_do():
+    problems = [
+        problem_after("jobs = [[0, 20], [1, 5]]", written)
+        for written in (
+            "ask_again_seconds = 60",
+            "ask_again_seconds = 0",
+            "benchmark_seconds = -1",
+            "spinning_part = 5",
+            "measures_cpu = false",
+        )
+    ]
+    assert [problem.place.line for problem in problems] == [16] * 5
+    wording.check(problems)
+
+
 def test_nothing_at_all_lacks_factories_and_targets():
     reading = read_site([SourceFile("empty.toml", b"")])
     assert [problem.key for problem in reading.problems] == ["factories", "targets"]

@@ -130,6 +130,7 @@ class CentralSpace:
             processors=processors,
             deadline_at=now + target.max_wallclock_seconds,
             extra_boot_seconds=host.kind.extra_boot_seconds,
+            speed=self.site.speed(host.kind),
             on_end=lambda code: self._end(host, host.machines[uuid], code),
         )
         host.machines[uuid] = Machine(uuid, Allocation(target, processors), worker, now)
