@@ -67,7 +67,7 @@ def test_a_machine_that_waits_is_almost_idle(told):
 
 
 def test_a_machine_without_work_ends_with_the_cpu_time_of_its_start(told):
-    assert all(1 < end.cpu_seconds < 10 for _, end in told(MachineEnded, NO_WORK))
+    assert all(8 < end.cpu_seconds < 15 for _, end in told(MachineEnded, NO_WORK))
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_an_older_machine_that_is_not_proved_yet_is_measured_every_thirty_second
 
 @pytest.mark.parametrize(
     ("key", "cpu_seconds"),
-    [("benchmark_seconds", 800), ("guest_boot_seconds", 800), ("cold_cache_seconds", 100)],
+    [("benchmark_seconds", 800), ("guest_boot_seconds", 800), ("cold_cache_seconds", 112)],
 )
 def test_a_step_before_asking_uses_cpu_time_even_without_work(told, key, cpu_seconds):
     (_, first), *_ = told(MachineEnded, NO_WORK, f"payloads.pilot.{key} = 200")

@@ -1,4 +1,9 @@
-"""The CPU time that a simulated machine uses. A load is a number of busy processors."""
+"""The CPU time that a simulated machine uses. A load is a number of busy processors.
+
+The figures for pilots were measured in process machines. DIRAC's pilot needs 12.2 s to start, its benchmark
+included, and then has a load of 0.0035 while it waits. PanDA's pilot 3.11 needs 0.25 s, and has 0.0045. The
+simulation takes the greater of each, because that makes work harder to see. The other figures are estimates.
+"""
 
 from __future__ import annotations
 
@@ -6,9 +11,9 @@ from random import Random
 
 import msgspec
 
-START_UP_SECONDS = (2.0, 6.0)
-"""The range of the CPU time that a pilot needs to start."""
-WAITING_LOAD = 0.002
+START_UP_SECONDS = 12.2
+"""The CPU time that a pilot needs to start, unless its whole boot is shorter."""
+WAITING_LOAD = 0.0045
 """The load of a pilot that only waits."""
 GUEST_LOAD = 0.03
 """What the operating system of a guest adds."""

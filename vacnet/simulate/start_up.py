@@ -69,7 +69,7 @@ class StartUp:
         """Return the steps of a new machine; `speed` is 1 on the fastest hosts."""
         payload = self._payload
         guest_seconds = self._about(payload.guest_boot_seconds) / speed
-        pilot_seconds = min(boot_seconds, self._rng.uniform(*START_UP_SECONDS) / speed)
+        pilot_seconds = min(boot_seconds, self._about(START_UP_SECONDS) / speed)
         cache = self._caches.setdefault(factory, Cache())
         cache_seconds = cache.use(now + guest_seconds + boot_seconds, self._about(payload.cold_cache_seconds))
         return Steps(
