@@ -35,6 +35,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "gossip-sim": (),
     "keda": (),
     "sites": (),
+    "traps": (),
     "largest-sites": (),
 }
 """Each with the other people's programs that it runs."""

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
 from tests.simulation.judge import Needs
+from tests.simulation.releases import rule_version
 from tests.simulation.site_storms.faults import Flaw, Kind
 from tests.simulation.world import FaultyNode
-from vacnet.agent import events, members, readiness
+from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.members import RULE_VERSION
@@ -47,17 +47,8 @@ class StormNode(FaultyNode, kw_only=True):
         host = self.settings
         return Needs(host.processors, host.memory_bytes, host.disk_bytes, host.gpus * host.machines_per_gpu)
 
-    @contextmanager
-    def _as_its_release(self):
-        """Let it announce and follow older rules. The version is a constant of each release."""
-        members.RULE_VERSION = readiness.RULE_VERSION = self.rule_version
-        try:
-            yield
-        finally:
-            members.RULE_VERSION = readiness.RULE_VERSION = RULE_VERSION
-
     def boot(self):
-        with self._as_its_release():
+        with rule_version(self.rule_version):
             super().boot()
 
     def tell(self, event):
@@ -65,7 +56,7 @@ class StormNode(FaultyNode, kw_only=True):
             Kind.FAILING_QUEUE, self.name, event.target
         ):
             event = replace(event, reports=None)
-        with self._as_its_release():
+        with rule_version(self.rule_version):
             super().tell(events.HostChanged(self.facts) if isinstance(event, events.HostChanged) else event)
 
     def wake(self, agent, due):
