@@ -138,6 +138,13 @@ def test_proofs_let_more_machines_start_where_they_take_long_and_the_space_is_la
     assert gain_of(replace(TARGET, gain=9), Scale(processors), proof_seconds) == max(9, gain)
 
 
+@pytest.mark.parametrize(
+    ("processors", "proof_seconds", "gain"), [(256, 90, 1), (10_000, 90, 2), (256, 300, 6), (256, 600, 15)]
+)
+def test_with_evidence_a_target_doubles_unless_that_takes_too_long(processors, proof_seconds, gain):
+    assert gain_of(TARGET, Scale(processors, weighs_evidence=True), proof_seconds) == gain
+
+
 def test_probes_that_take_room_from_others_are_further_apart():
     large = replace(TARGET, min_processors=8, max_processors=8)
     assert longest_back_off(large, 60.0, Scale(64)) == 80

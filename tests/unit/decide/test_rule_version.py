@@ -13,6 +13,7 @@ from vacnet.decide.rule_version import Rules
         ("knows_demand", 4),
         ("remembers_shares", 5),
         ("shares_resources", 6),
+        ("weighs_evidence", 7),
     ],
 )
 def test_a_rule_holds_from_its_version_on(rule, version):

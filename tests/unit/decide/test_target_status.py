@@ -33,6 +33,10 @@ def _peer(name, rng):
         can_start=rng.randint(0, 1),
         unproven=rng.randint(0, 2),
         proven_running=rng.randint(0, 2),
+        proven_earlier=rng.randint(0, 1),
+        machines_waiting=rng.randint(0, 1),
+        empty_seconds=rng.choice((0.0, 60.0, 90.0)),
+        empty_cpu_seconds=rng.choice((0.0, 2.0, 4.0)),
         tickets=rng.choice((0, 1, 6)),
         proofs=rng.randint(0, 2),
         noworks=rng.randint(0, 2),
@@ -269,3 +273,20 @@ def test_which_states_need_a_probe_and_which_start_nothing(state, streak, needs_
 def test_the_gain_follows_how_long_the_last_proof_took(seconds, gain):
     totals = TargetTotals(PROBING.identity, [report(proof_at=NOW, proof_started_at=NOW - seconds)])
     assert status_from_totals(TARGET, PROBING, totals, NOW, Scale(256)).gain == gain
+
+
+@pytest.mark.parametrize(
+    ("proofs", "waiting", "state", "available"),
+    [
+        pytest.param(0, 1, WindowState.PROBING, 1, id="a machine of an earlier window delays no probe"),
+        pytest.param(7, 1, WindowState.GROWING, 0, id="more than an eighth wait"),
+        pytest.param(8, 1, WindowState.GROWING, 17, id="an eighth wait"),
+        pytest.param(40, 6, WindowState.GROWING, 0, id="it does not open meanwhile"),
+        pytest.param(40, 5, WindowState.OPEN, 64, id="it opens when they have found work"),
+    ],
+)
+def test_no_ticket_is_given_out_while_many_machines_only_wait(proofs, waiting, state, available):
+    row = TargetRow(target="t", window=PROBING, proofs=proofs, machines_waiting=waiting)
+    totals = TargetTotals(PROBING.identity, [TargetReport("a", live=True, keeps_tickets=True, row=row)])
+    status = status_from_totals(TARGET, PROBING, totals, NOW)
+    assert (status.state, status.available) == (state, available)

@@ -353,3 +353,17 @@ def test_only_more_machines_with_work_prolong_the_growth(first, later, goes_on):
     growth.note(first, NOW)
     growth.note(later, NOW + 1000)
     assert growth.goes_on(NOW + 1000) is goes_on
+
+
+@pytest.mark.parametrize(
+    ("fields", "machines"),
+    [
+        pytest.param({"proven_earlier": 30}, 10, id="machines of earlier windows do not count"),
+        pytest.param({"machines_waiting": 5, "unproven": 20}, 40, id="an eighth wait"),
+        pytest.param({"machines_waiting": 6, "unproven": 20}, 5, id="more than an eighth wait"),
+        pytest.param({"machines_waiting": 10, "unproven": 20}, 0, id="half of the new ones wait"),
+        pytest.param({"machines_waiting": 1, "unproven": 1}, 40, id="a single one waits"),
+    ],
+)
+def test_the_allowance_follows_recent_evidence(fields, machines):
+    assert allowance(status_with(window=OPEN, proven_running=40, **fields), 100) == machines
