@@ -154,6 +154,12 @@ local SHAPES = {
         { "successor_works", "bool" },
         { "successor_is_faulty", "bool" },
     },
+    Pilots = {
+        { "empty_life", "int" },
+        { "empty_cpu", "int" },
+        { "machines_waiting", "int" },
+        { "proven_earlier", "int" },
+    },
     TargetRow = {
         { "target", "str" },
         { "version", "int" },
@@ -210,6 +216,7 @@ local SHAPES = {
         { "replaced", "shape", "Replaced" },
         { "replaced_age", "int" },
         { "settings_version", "int" },
+        { "pilots", "shape", "Pilots" },
     },
     Announce = {
         { "start", "int" },

@@ -131,6 +131,16 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
                 "more than twice that of the factory's last push; left out if neither is known"
             ),
         ),
+        "pilots": ("", "what is known of machines that look for work; left out if all of it is 0"),
+    },
+    "Pilots": {
+        "empty_life": (_AGO, "the longest life of this factory's recent machines without work; 0 if unknown"),
+        "empty_cpu": (_AGO, "the most CPU time that one of them used; 0 if unknown"),
+        "machines_waiting": (
+            "machines",
+            "unproven machines that are idle at an age at which others have shown their work",
+        ),
+        "proven_earlier": ("machines", "the part of `proven_running` that was started before `window`"),
     },
     "Jobs": {
         "done_per_minute": ("jobs", "attempts that have ended in the last minute; nil if unknown"),

@@ -116,6 +116,8 @@ const replaced = shape([
   ["streak", whole(0, 127)], ["was_unhealthy", flag], ["successor_works", flag], ["successor_is_faulty", flag],
 ]);
 
+const pilots = shape([["empty_life", u32], ["empty_cpu", u32], ["machines_waiting", u16], ["proven_earlier", u16]]);
+
 const hold = shape([
   ["number", u32], ["author", shown(0, 253)], ["age", u32], ["held", flag], ["reason", shown(0, 64)],
 ]);
@@ -137,7 +139,7 @@ const targetRow = shape([
   ["jobs_unproven", whole(0, 65535), 0], ["jobs_set_aside", u32, 0], ["unneeded", whole(0, 127), 0], ["marks", whole(0, 127), 0],
   ["use", orNil(use), null], ["running", orNil(whole(0, 65535)), null], ["rollout", orNil(rollout), null],
   ["workers", orNil(workers), null], ["jobs", orNil(jobs), null], ["replaced", orNil(replaced), null],
-  ["replaced_age", orNil(u32), null], ["settings_version", orNil(u32), null],
+  ["replaced_age", orNil(u32), null], ["settings_version", orNil(u32), null], ["pilots", orNil(pilots), null],
 ]);
 
 const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);

@@ -95,6 +95,10 @@ ROWS = st.builds(
     uncontradicted=COUNTS,
     proof_age_seconds=STEPS,
     nowork_life_seconds=STEPS,
+    empty_seconds=STEPS,
+    empty_cpu_seconds=STEPS,
+    machines_waiting=st.integers(0, 65535),
+    proven_earlier=st.integers(0, 65535),
     error_code=st.integers(0, 999),
     error_at=TIMES,
     verdict_at=TIMES,
@@ -157,7 +161,16 @@ LONGEST = TargetRow(
     jobs=Jobs(done_per_minute=1 << 40, failed_per_minute=1 << 40, failed_per_hour=1 << 40,
               oldest_seconds=1 << 40),
     version=1 << 40, runs_version=True, wants_trial=True,
+    empty_seconds=4e8, empty_cpu_seconds=4e8, machines_waiting=1 << 40, proven_earlier=1 << 40,
 )  # fmt: skip
+PILOTS = TargetRow(
+    target="t",
+    window=BackoffWindow(1, "f", 4000.0, 60.0, 1),
+    empty_seconds=130.5,
+    empty_cpu_seconds=4.2,
+    machines_waiting=2,
+    proven_earlier=3,
+)
 
 
 def _is_time(name):
@@ -349,11 +362,47 @@ def test_the_longest_rows_of_the_longest_names_fit_into_datagrams():
 
 def test_a_row_without_use_is_sent_without_its_field():
     row = structs.replace(LONGEST, use=None, running=NOT_COUNTED, rollout=Rollout(), workers=None, version=0)
+    row = structs.replace(row, empty_seconds=0, empty_cpu_seconds=0, machines_waiting=0, proven_earlier=0)
     wire = codec.target_to_wire(structs.replace(row, jobs=None, replaced=None, replaced_at=None), 1, NOW)
     message = messages.Announce(0, 1, 1, urgent=False, factory=None, rows=[wire])
     (sent,) = msgspec.msgpack.decode(messages.encode(message))[5]
-    assert len(sent) == len(wire.__struct_fields__) - 8
+    assert len(sent) == len(wire.__struct_fields__) - 9
     assert messages.decode(messages.Type.ANN, messages.encode(message)) == message
+
+
+def test_what_is_known_of_pilots_travels_unchanged():
+    assert _over_the_wire(PILOTS) == PILOTS
+
+
+def test_a_release_that_knows_no_pilots_reads_the_rest_of_the_row():
+    fields = structs.fields(wire_rows.WireTarget)
+    known = fields[: wire_rows.WireTarget.__struct_fields__.index("pilots")]
+    older = msgspec.defstruct("Older", [(one.name, one.type) for one in known], array_like=True)
+    wire = codec.target_to_wire(PILOTS, 1, NOW)
+    read = msgspec.msgpack.decode(messages.encode(wire), type=older)
+    assert structs.astuple(read) == structs.astuple(wire)[: len(known)]
+
+
+def test_a_row_of_an_older_release_tells_nothing_of_pilots():
+    wire = codec.target_to_wire(PILOTS, 1, NOW)
+    known = wire.__struct_fields__.index("pilots")
+    older = msgspec.convert(structs.astuple(wire)[:known], wire_rows.WireTarget)
+    assert codec.target_from_wire(older, NOW) == TargetRow(target="t", window=PILOTS.window)
+
+
+@pytest.mark.parametrize(
+    ("waiting", "is_open", "size"),
+    [
+        pytest.param((0, 1), False, ChangeSize.URGENT, id="the first on a ticket"),
+        pytest.param((1, 2), False, ChangeSize.URGENT, id="a further one"),
+        pytest.param((1, 0), False, ChangeSize.MAJOR, id="one fewer"),
+        pytest.param((0, 1), True, ChangeSize.MAJOR, id="of an open target"),
+    ],
+)
+def test_a_waiting_machine_is_urgent_while_tickets_are_given_out(waiting, is_open, size):
+    row = structs.replace(PILOTS, window=structs.replace(PILOTS.window, open=is_open))
+    before, after = (structs.replace(row, machines_waiting=count) for count in waiting)
+    assert compare_target_rows(before, after, "f", NOW) is size
 
 
 def test_who_takes_one_page_of_many_pays_for_one(monkeypatch):
