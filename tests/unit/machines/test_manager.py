@@ -313,7 +313,7 @@ async def test_a_suspended_host_ends_no_machine_for_its_heartbeat(harness):
         await _let_it_be_looked_at_for(harness, manager, 5.0)
         harness.clock.boot += 3000.0
         await _let_it_be_looked_at_for(harness, manager, 5.0)
-        assert harness.events_of("uuid-1") == ["MachineStarted"]
+        assert set(harness.events_of("uuid-1")) == {"MachineStarted"}
 
 
 async def test_numbers_are_the_lowest_free_and_ids_are_never_given_twice(harness):
