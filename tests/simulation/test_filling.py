@@ -44,3 +44,12 @@ def test_large_machines_take_the_rest_when_the_other_target_ceases_to_grow(optio
 def test_no_room_is_left_for_what_a_cap_forbids(cap):
     small, large = processors(cap, SLOW, seconds=200)
     assert (small < 30, large >= 152) == (True, True)
+
+
+def test_large_machines_do_not_wait_for_small_ones_that_cannot_fill_the_host():
+    short = "work_seconds = 60"
+    targets = {
+        "small": (f"target_share = 1\n{QUICK}max_machines_per_factory = 2", short),
+        "large": (f"target_share = 1\n{QUICK}{EIGHT}", short),
+    }
+    assert Run(1, 8, targets).until(900).machines("large", since=450)

@@ -280,15 +280,15 @@ REST_SECONDS = 600.0
 """How long other targets may use the room after it was reserved in vain."""
 
 
-def patience_seconds(status: TargetStatus, *, has_free: bool = False) -> float:
+def patience_seconds(status: TargetStatus, *, is_filling: bool = False) -> float:
     """Return how long a target goes without room before any is reserved for it.
 
-    `has_free`: the host has free processors, though too few for the target.
+    `is_filling`: the host has free processors, though too few for the target, and others could fill it.
     """
     if status.has_known_jobs:
         return 0.0
     if status.state is not WindowState.PROBING:
-        return FILLING_SECONDS if has_free else PATIENCE_SECONDS
+        return FILLING_SECONDS if is_filling else PATIENCE_SECONDS
     return min(PATIENCE_SECONDS_MAX, PATIENCE_SECONDS * 2.0 ** min(status.window.streak, DOUBLINGS_ENOUGH))
 
 

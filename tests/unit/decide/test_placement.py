@@ -335,7 +335,7 @@ def test_the_more_probes_found_no_work_the_later_room_is_kept_for_the_next(strea
     assert patience_seconds(status_of(EIGHT, window, (), 10.0)) == 60 * minutes
     busy = status_of(EIGHT, replace(window, open=True), (), 10.0)
     assert patience_seconds(busy) == 60
-    assert patience_seconds(busy, has_free=True) == 900
+    assert patience_seconds(busy, is_filling=True) == 900
 
 
 @pytest.mark.parametrize(("processors", "minutes", "serves"), [(8, 10, True), (8, 40, False), (4, 10, False)])

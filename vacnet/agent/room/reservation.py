@@ -138,6 +138,14 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
             return None
         return self.capacity.room_in(target, self.now)
 
+    def _others_fill(self, target: ScheduledTarget) -> bool:
+        """Return whether the other targets could use at least half of this host's processors.
+
+        If not, waiting for them leaves more processors idle than keeping room does.
+        """
+        others = (one for one in self.capacity.targets.values() if one.has_share and one is not target)
+        return sum(map(self.capacity.processors_possible, others)) >= self.capacity.whole().processors / 2
+
     def _demand(self, check: StartCheck, *, able_here: bool) -> RoomDemand:
         target = check.target
         status = check.target.space.status
@@ -147,11 +155,12 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
             kept = (reservation for other in others for reservation in other.space.status.reservations)
             others_first |= any(placement.can_reuse(target.definition, one, self.now) for one in kept)
         is_idle = not able_here and check.free.processors > 0
+        is_filling = is_idle and self._others_fill(target)
         return RoomDemand(
             target=target.definition,
             window=status.window,
             allowed=self.quota(target).allowed,
-            patience_seconds=placement.patience_seconds(status, has_free=is_idle),
+            patience_seconds=placement.patience_seconds(status, is_filling=is_filling),
             haste=placement.haste(status),
             expected_in=partial(self.capacity.room_likely_in, target, self.now)
             if status.has_known_jobs
