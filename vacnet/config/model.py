@@ -232,9 +232,10 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """vacnet stops a machine whose `heartbeat_file` is older than this. With 0, the file only has to
     exist."""
     proof: Annotated[Proof, Setting(choice(Proof), pipe=True)] = Proof.FIZZLE
-    """The evidence that a running machine has found work. The file `$JOBOUTPUTS/job_started` always counts.
+    """What shows that a running machine has found work. The file `$JOBOUTPUTS/job_started` always counts.
     With `heartbeat`, the `heartbeat_file` also counts. With `fizzle`, running for longer than
-    `fizzle_seconds` also counts. Long-running workers always use `fizzle`."""
+    `fizzle_seconds` also counts, and if no queue is counted, more machines start as soon as one uses far more
+    CPU time or runs far longer than those without work. Long-running workers always use `fizzle`."""
     proof_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """How long vacnet waits for a machine to find work before it lets another machine try. With 0, it waits
     twice as long as the longest recent run that found no work, up to 2 hours, but at least
