@@ -77,6 +77,8 @@ class LocalTarget(msgspec.Struct):
     message_at: float | None = None
     proof_at: float | None = None
     proof_started_at: float | None = None
+    proved_at: float = -math.inf
+    """When a machine last proved. Unlike in `proof_at`, evidence does not count."""
     times: LearnedTimes = msgspec.field(default_factory=LearnedTimes)
     weighs_evidence: bool = False
     """As in `Scale`."""
@@ -278,6 +280,7 @@ class LocalTarget(msgspec.Struct):
         machine.proved_by_age = by_age
         self.invalidate_counts()
         self._note_work(machine, now)
+        self.proved_at = max(now, self.proved_at)
         self.verdict_at = max(now, self.verdict_at or now)
         self.back_off = LocalBackOff()
         self.self_check.note_proof(machine, now)

@@ -208,7 +208,7 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
             f"{count_in_words(FAILURES_IN_A_ROW)} machines on this host (more, if more are running) have "
             "failed after finding work; or no machine has done anything useful on this host for "
             f"{duration_in_words(USELESS_SECONDS)}. The warning ends "
-            f"{duration_in_words(RECOVERY_SECONDS)} after a machine finds work, or "
+            f"{duration_in_words(RECOVERY_SECONDS)} after a machine proves work, or "
             f"{duration_in_words(UNPROVEN_RECOVERY_SECONDS)} after the last failure"
         ),
     ),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection
 from itertools import takewhile
 
@@ -29,6 +30,22 @@ def fails_everywhere(target: ScheduledTarget, ends: Collection[End]) -> bool:
     )
     failures = sum(1 for _ in takewhile(lambda end: means(end.code, Kind.ERROR), verdicts))
     return failures >= max(1, min(FAILING_STREAK, len(verdicts)))  # a factory that has just joined knows few
+
+
+def backs_off_for_error(target: ScheduledTarget, ends: Collection[End]) -> bool:
+    """Return whether a target is in back-off, and its last machine has failed."""
+    last = max(ends, key=lambda end: end.at, default=None)
+    return target.status.state is WindowState.BACK_OFF and last is not None and means(last.code, Kind.ERROR)
+
+
+def last_proved_at(target: ScheduledTarget, ends: Collection[End]) -> float:
+    """Return when a machine last proved work. Evidence is not enough: a pilot may spin, and then fail.
+
+    Rows do not tell the two apart, so where evidence counts, other hosts show a proof only by a good end.
+    """
+    if target.local.evidence.comparison is None:
+        return target.status.proof_at or -math.inf
+    return max([target.local.proved_at, *(end.at for end in ends if means(end.code, Kind.OK))])
 
 
 def fails_after_work_here(target: ScheduledTarget, now: float) -> bool:

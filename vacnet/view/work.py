@@ -133,7 +133,7 @@ class UselessTargets:
             ended = started - running.machines_running
             at, started_then = before.get(name, (now, started))
             is_ready = target.demand.spare > 0 and not means(local.message_code, Kind.ERROR)
-            if running.proven_running or is_ready or _did_well(local, at):
+            if any(one.has_work for one in local.unfinished()) or is_ready or _did_well(local, at):
                 at = now
                 started_then = started
             self._useful[name] = at, started_then
@@ -148,9 +148,9 @@ class UselessTargets:
 
 
 def _did_well(local: LocalTarget, since: float) -> bool:
-    """Return whether a machine found work since then, or the last one succeeded or reported no work."""
+    """Return whether a machine has proved since then, or the last one succeeded or reported no work."""
     ended_well = means(local.message_code, Kind.OK) or means(local.message_code, Kind.NOWORK)
-    return ended_well or (local.proof_at is not None and local.proof_at > since)
+    return ended_well or local.proved_at > since
 
 
 def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition, Problem]]:

@@ -16,6 +16,7 @@ from vacnet.agent.events import (
     KeysChanged,
     MachineEnded,
     MachineProved,
+    MachinesMeasured,
     MachineStarted,
     Restored,
     StartMachine,
@@ -52,6 +53,8 @@ class Site:
         record = SimpleNamespace(recent=self._recent)
         self.watch = WorkWatch(lambda: self.agent, list, record, self.warnings, str)
         self.ends, self.says_job_started, self.life = {}, False, 5.0
+        self.load = None
+        """The processors that each machine keeps busy; None if that is not measured."""
 
     async def _recent(self, _limit):
         code, _, text = self.said.decode().partition(" ")
@@ -67,6 +70,9 @@ class Site:
                 _, lived = self.ends.pop(uuid)
                 outcome = judge(Ending(lived_seconds=lived, message=said), Policy(fizzle_seconds=600))
                 self.agent.handle(MachineEnded(uuid, outcome, lived), self.now)
+            if self.load is not None:
+                used = {uuid: self.load * (self.now - at + life) for uuid, (at, life) in self.ends.items()}
+                self.agent.handle(MachinesMeasured(used), self.now)
             self.agent.handle(Woke(), self.now)
             for effect in self.agent.effects():
                 if isinstance(effect, StartMachine):
@@ -125,6 +131,32 @@ async def test_the_warning_ends_when_machines_do_better_for_a_while():
     assert await site.run(RECOVERY_SECONDS / 2, DONE)
     assert await site.run(3 * RECOVERY_SECONDS, DONE) == ()
     assert [event.name for event in site.told] == ["machines.bad", "machines.good"]
+
+
+async def test_machines_that_seem_to_work_and_then_fail_do_not_end_the_warning():
+    site = Site()
+    await site.run(LONG, NO_SQUID)
+    site.life = 400.0
+    site.load = 1.0
+    await site.run(2 * LONG, NO_SQUID)
+    assert [event.name for event in site.told] == ["machines.bad"]
+
+
+async def test_machines_that_seem_to_work_and_do_end_the_warning():
+    site = Site()
+    await site.run(LONG, NO_SQUID)
+    site.life = 10 * LONG
+    site.load = 1.0
+    assert await site.run(LONG, DONE) == ()
+
+
+async def test_machines_that_only_seem_to_work_are_useless(monkeypatch):
+    monkeypatch.setattr("vacnet.view.work.USELESS_SECONDS", 2 * LONG)
+    site = Site()
+    site.life = 200.0
+    site.load = 1.0
+    (problem,) = await site.run(2 * LONG + 60.0, b"100 removed by a cleaner")
+    assert problem.code == "target.useless"
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from vacnet.agent.agent import Agent
-from vacnet.agent.capacity import ScheduledTarget
 from vacnet.api.conditions import (
     DONE_SECONDS,
     RECOVERY_SECONDS,
@@ -33,6 +32,7 @@ from vacnet.problems import Problem
 from vacnet.quantities import duration_in_words, plural
 from vacnet.record.rows import MachineRecord, RecordError
 from vacnet.record.store import Record
+from vacnet.view.failing import backs_off_for_error, last_proved_at
 from vacnet.view.failing_jobs import FailingJobs
 from vacnet.view.long_running import IgnoredRequests, queues_that_stand_still
 from vacnet.view.starving import TOLD_ANYWHERE, MissingWorkers
@@ -125,9 +125,8 @@ class WorkWatch:
         for name, cause in found.items():
             problem = self._failing[name][0] if name in self._failing else await self._describe(name, cause)
             self._failing[name] = problem, now
-        for name, (_problem, seen_at) in list(self._failing.items()):
-            if name not in startable or _has_recovered(agent.scheduler.targets[name], seen_at, now):
-                del self._failing[name]
+        self._failing = {name: one for name, one in self._failing.items() if name in startable}
+        self._end_warnings(agent, now)
         self._warnings.replace(Topic.MACHINES, [problem for problem, _at in self._failing.values()])
         self._warnings.replace(Topic.IDLE, why_idle(agent, now))
         self._warnings.replace(
@@ -141,6 +140,18 @@ class WorkWatch:
         told = (problem for topic in TOLD_ANYWHERE for problem in self._warnings.about(topic))
         for topic, problems in self._missing.find(agent, told, now).items():
             self._warnings.replace(topic, problems)
+
+    def _end_warnings(self, agent: Agent, now: float) -> None:
+        """Forget the failing targets that have recovered."""
+        for name, (problem, seen_at) in list(self._failing.items()):
+            target = agent.scheduler.targets[name]
+            ends = agent.activity.ends.get(name, ())
+            has_proved = last_proved_at(target, ends) >= seen_at
+            # Evidence ends a streak of back-offs, even if it turns out to be wrong.
+            if not has_proved and backs_off_for_error(target, ends):
+                self._failing[name] = problem, now
+            elif now >= seen_at + (RECOVERY_SECONDS if has_proved else UNPROVEN_RECOVERY_SECONDS):
+                del self._failing[name]
 
     def check_settings(self, now: float) -> None:
         """Show that other hosts have other settings, once that has lasted for longer than copying takes."""
@@ -171,11 +182,6 @@ def describe_end(machine: MachineRecord, factory: str, *, stays: bool) -> str:
     code = "" if stays and machine.by_vacnet else f"{machine.message_code} "
     message = f"{code}{machine.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
     return f"`{message}` (`vacnet logs {machine.id} --factory {factory}` shows its output)"
-
-
-def _has_recovered(target: ScheduledTarget, failed_at: float, now: float) -> bool:
-    has_found_work = (target.status.proof_at or -math.inf) >= failed_at
-    return now >= failed_at + (RECOVERY_SECONDS if has_found_work else UNPROVEN_RECOVERY_SECONDS)
 
 
 def _state(machine: MachineState) -> str:
