@@ -326,6 +326,9 @@ local SHAPES = {
         { "jobs_done", "int" },
         { "jobs_failed", "int" },
         { "memory_used_bytes", "int" },
+        { "evidence", "str" },
+        { "evidence_time", "int" },
+        { "compared_time", "int" },
     },
     Detail = {
         { "name", "str" },

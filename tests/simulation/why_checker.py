@@ -1,6 +1,6 @@
 """Checks the proof of `vacnet why --json`: works out every number again, from the numbers beside it.
 
-It knows the rules of `docs/development/decisions/by-hand.md` and nothing of vacnet's code.
+It knows the rules of `docs/development/decisions/by-hand.md` and, of vacnet's code, only two constants.
 """
 
 from __future__ import annotations
@@ -8,6 +8,8 @@ from __future__ import annotations
 import hashlib
 import math
 from typing import Any
+
+from vacnet.decide.backoff import PROOFS_PER_NOWORK, UNCONTRADICTED_MIN
 
 Facts = dict[str, Any]
 MASK = (1 << 64) - 1
@@ -42,7 +44,24 @@ def state_by_machines(window):
     return "growing" if window["proofs"] else "probing"
 
 
+def too_many_wait(window, working):
+    return window["machines_waiting"] > working / PROOFS_PER_NOWORK
+
+
+def seems_empty(window):
+    return window["machines_waiting"] >= max(UNCONTRADICTED_MIN, window["unproven"] / 2)
+
+
+def allowance(window, growth):
+    if seems_empty(window):
+        return 0
+    gained = 0 if too_many_wait(window, growth["proven"]) else window["gain"] * growth["proven"]
+    return max(4, 0.05 * growth["processors"], gained)
+
+
 def out(window):
+    if window["proofs"] and not window["open"] and too_many_wait(window, window["proofs"]):
+        return 0
     return min(TICKETS, 1 + int(window["gain"] + 1) * int(window["proofs"]))
 
 
@@ -115,7 +134,7 @@ def wrong(why):
     """Return what does not follow from what stands beside it."""
     window, growth = why["window"], why["growth"]
     found = []
-    for name in ("proofs", "noworks"):
+    for name in ("proofs", "noworks", "machines_waiting"):
         found += [name] if sum(has[name] for has in why["has"]) != window[name] else []
     found += ["state"] if state(window, why["queue"]) != window["state"] else []
     found += ["next_ticket"] if next_ticket(why) != why["next_ticket"] else []
@@ -123,7 +142,8 @@ def wrong(why):
     found += ["host_order"] if why["host_order"] and set(why["host_order"]) != able else []
     found += ["candidates"] if ([] if why["host_order"] else order(why)) != why["candidates"] else []
     if growth:
-        allowed = max(4, 0.05 * growth["processors"], window["gain"] * growth["proven"])
+        allowed = allowance(window, growth)
+        found += ["seems_empty"] if seems_empty(window) != growth["seems_empty"] else []
         chance = (allowed - growth["unproven"]) / max(1, growth["candidates"])
         if (queue := why["queue"]) and queue["waiting"] is not None:
             allowed = queue["waiting"]

@@ -13,7 +13,7 @@ from types import ModuleType
 from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet import problems
 from vacnet.accounting import report, sums
-from vacnet.api import answers, past_share, rollouts, rules, shortage, space, why, workers
+from vacnet.api import answers, evidence, past_share, rollouts, rules, shortage, space, why, workers
 from vacnet.api import history as api_history
 from vacnet.cli import accounting, config, gossip, key, logs, pipe, target_logs
 from vacnet.cli import health as cli_health
@@ -31,6 +31,7 @@ from vacnet.site import rotate
 SOURCES = (
     answers,
     space,
+    evidence,
     rollouts,
     past_share,
     shortage,

@@ -366,7 +366,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "cpu_deciseconds": (_AGO, "CPU time that it has used"),
         "efficiency_thousandths": ("1e-3", "CPU time divided by wall time and processors, since its start"),
         "recent_thousandths": ("1e-3", "the same for the last minutes"),
-        "proven": ("", "it has proved that it has work"),
+        "proven": ("", "it has proved that it has work; evidence does not count here"),
         "ticket": ("ticket", "the ticket with which it was started; -1 if none"),
         "outcome": ("word", "`ok`, `nowork`, `error` or `neutral`; empty if it has not ended"),
         "message": ("text", "its shutdown code and text, or why it is being stopped"),
@@ -380,6 +380,15 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "jobs_done": ("", "the attempts that have ended in it, failed ones too; nil if unknown"),
         "jobs_failed": ("", "the attempts that have failed in it; nil if unknown"),
         "memory_used_bytes": ("", "the memory that counts against its limit; nil if unknown"),
+        "evidence": (
+            "word",
+            "what it shows without a proof: work by `cpu-time`, `lasting-use` or `age`; `waiting`; or empty",
+        ),
+        "evidence_time": (_AGO, "in that order: its CPU time, how long it has been busy, its age, its age"),
+        "compared_time": (
+            _AGO,
+            "the same of machines without work; if it waits, the age at which another showed work; 0 if none",
+        ),
     },
     "Detail": {"name": ("key", "words joined by dots"), "value": ("text", "only shown to people")},
     "Answer": {

@@ -11,6 +11,7 @@ import enum
 import msgspec
 
 from vacnet.api.concerns import FAULTS, WAITS
+from vacnet.api.evidence import Evidence
 from vacnet.api.past_share import PastShare
 from vacnet.api.shortage import Minimum, Shortage
 from vacnet.api.workers import JobRates
@@ -114,6 +115,7 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     back_off_left_seconds: float
     streak: int
     proofs: int
+    """Machines with tickets of the window that have proved work, or show evidence of it."""
     noworks: int
     tickets_available: int
     tickets_taken: int
@@ -315,6 +317,8 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     memory_used_bytes: int | None = None
     """How much of `memory_bytes` it used within the last 30 seconds, without inactive cached files. Null if
     unmeasured, for a virtual machine, and unless it is running."""
+    evidence: Evidence | None = None
+    """What its CPU time or age shows. Null if that is nothing, and once it is `proven` or has ended."""
 
     def is_called(self, text: str) -> bool:
         """Return whether a text is its id, its uuid, or its name with or without the domain."""

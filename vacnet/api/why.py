@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
+from vacnet.api.evidence import EvidenceFacts
 from vacnet.api.past_share import PastShare
 from vacnet.api.rules import Reason
 from vacnet.api.shortage import Minimum, Shortage
@@ -27,6 +28,7 @@ class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Processors of its running and starting machines, and of a machine that it is about to start."""
     can: int
     proven: int
+    """Running machines with a proof, or with evidence of work, which counts as one while it lasts."""
     unproven: int
     proofs: int
     """Proofs in the current window. `noworks`, `tickets` and `claim` also refer to this window."""
@@ -48,6 +50,10 @@ class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the factory is unsuitable for the target, or a machine has recently failed or hung there."""
     overflow_after_seconds: int = 0
     """How long jobs must wait before the factory takes them, or 0 if it is not in reserve."""
+    machines_waiting: int = 0
+    """Unproven machines that are idle at an age at which others have shown their work."""
+    proven_earlier: int = 0
+    """The part of `proven` that was started in earlier windows, and so does not let the target grow."""
 
 
 class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -114,9 +120,12 @@ class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
     uncontradicted: int
     unproven: int
     tickets_out: int
+    """How many tickets there are. 0 during a back-off, and while too many machines wait."""
     machines_excusing: int | None = None
     """The number of machines from which an open target's limit on noworks is calculated. Null in older
     releases, which count all machines."""
+    machines_waiting: int = 0
+    """The unproven machines on live factories that only wait."""
 
 
 class Candidate(msgspec.Struct, frozen=True):
@@ -135,13 +144,15 @@ class GrowthFacts(msgspec.Struct, frozen=True, kw_only=True):
     processors: int
     """The number of processors in the space."""
     proven: int
-    """Machines that found work, and machines that replaced such a machine."""
+    """Machines that found work, without `proven_earlier`, and machines that replaced such a machine."""
     allowance: float
     unproven: int
     """All other machines that may still find work. If jobs are counted, the jobs that have a machine."""
     candidates: int
     chance: float
     """The probability that this factory starts a machine within a second, if there is no `host_order`."""
+    seems_empty: bool = False
+    """Whether so many machines wait that none starts, not even to replace one that had work."""
 
 
 class HoldFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -236,6 +247,10 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """Null without `min_machines_running`."""
     shortage: Shortage | None = None
     """Null unless machines on this host take the room that the target needs."""
+    evidence: EvidenceFacts | None = None
+    """Null unless the CPU time and age of machines can show that they have work."""
+    gain: int | None = None
+    """The target's `gain` setting. Null in older releases."""
 
 
 def describe_queue(queue: QueueFacts) -> str:

@@ -170,6 +170,7 @@ def build_site(files: list[SourceFile], more_factories: int = 0) -> Site:
 LIVE_SPACE = "the live space"
 ENDED_MACHINES = 1000
 """How many ended machines of this factory the estimates are based on."""
+USES_CPU = "jobs show in a machine's CPU time, unless you set copying_part, benchmark_seconds or measures_cpu"
 SIMULATED_OPTIONS = (
     "min_processors",
     "max_processors",
@@ -304,9 +305,10 @@ def _target(
 ) -> tuple[dict[str, object], list[str]]:
     """Return the options of a target, from the settings or estimated, and the assumptions about them."""
     why = client.why(target.name).why
-    options: dict[str, object] = {"target_share": why.share, "gain": why.window.gain}
+    options: dict[str, object] = {"target_share": why.share, "gain": why.gain or why.window.gain}
     if why.group and why.group != target.name:
         options["group"] = why.group
+    about_evidence = [f"{target.name}: {USES_CPU}"] if why.evidence else []
     if defined is not None:
         built_in = Target(name="")
         for name in SIMULATED_OPTIONS:
@@ -315,7 +317,7 @@ def _target(
                 options[name] = str(value) if name == "proof" else value
         if defined.queue:  # its address may hold a password
             options["work_command"] = "/simulated"
-        return options, []
+        return options, about_evidence
     estimated: dict[str, object] = {}
     if machines:
         estimated["min_processors"] = min(machine.processors for machine in machines)
@@ -328,7 +330,7 @@ def _target(
         f"{target.name}: {f'{numbers}, and ' if numbers else ''}built-in values for all "
         f"{'other ' if numbers else ''}options, because its definition was not found in this host's settings"
     )
-    return options | estimated, [assumed]
+    return options | estimated, [assumed, *about_evidence]
 
 
 def _payload(

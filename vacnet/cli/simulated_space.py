@@ -122,7 +122,8 @@ class SimulatedSource:
         with self._lock:
             found = [one for node in self._nodes if node.name == factory for one in node.machines.values()]
             states = [self._machine(factory, machine) for machine in found]
-            states = with_marks(states, agent) if (agent := self._agent_of(factory)) else states
+            if agent := self._agent_of(factory):
+                states = with_marks(states, agent, self._clock.now)
         live = [state for state in states if state.ended is None]
         past = sorted((state for state in states if state.ended), key=lambda state: state.ended or 0.0)
         chosen = (*live, *past[max(0, len(past) - ended) :])

@@ -8,7 +8,7 @@ from vacnet import quantities
 from vacnet.api.answers import Machines
 from vacnet.api.space import MachineState
 from vacnet.console import model
-from vacnet.console.machines import KIND_NAMES, describe_health, describe_work, machine_row
+from vacnet.console.machines import KIND_NAMES, describe_evidence, describe_health, describe_work, machine_row
 from vacnet.console.model import Column, Row, Table, Tone, View, cell
 
 LABEL_WIDTH = len("last message")
@@ -37,6 +37,7 @@ def _table(machine: MachineState, now: float) -> Table:
 def _facts(machine: MachineState, now: float) -> Iterator[tuple[str, str]]:
     listed = {key: one.text for key, one in machine_row(machine, now).cells.items()}
     health = describe_health(machine)
+    evidence = describe_evidence(machine)
     yield "id", machine.id
     yield "host", machine.factory
     yield "target", machine.target
@@ -49,7 +50,9 @@ def _facts(machine: MachineState, now: float) -> Iterator[tuple[str, str]]:
     yield "ran", listed["ran"]
     yield "time left", listed["left"]
     yield "work seen", listed["work"]
-    yield "last message", "" if listed["message"] == model.clean(health) else listed["message"]
+    yield "evidence", evidence
+    is_repeated = listed["message"] in {model.clean(health), model.clean(evidence)}
+    yield "last message", "" if is_repeated else listed["message"]
     yield "directory", machine.directory
 
 

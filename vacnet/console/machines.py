@@ -279,7 +279,14 @@ def _work(machine: MachineState) -> Cell:
     """Return whether a running machine has shown that it found work. A long-running worker cannot."""
     if machine.state != State.RUNNING or machine.stays:
         return EMPTY
-    return cell("yes") if machine.proven else cell("not yet", Tone.FAINT)
+    if machine.proven:
+        return cell("yes")
+    return cell("likely") if machine.evidence and machine.evidence.is_of_work else cell("not yet", Tone.FAINT)
+
+
+def describe_evidence(machine: MachineState) -> str:
+    """Return what suggests that a running machine has work, or only waits; empty if nothing does."""
+    return str(machine.evidence) if machine.evidence and machine.state == State.RUNNING else ""
 
 
 def shown_message(machine: MachineState) -> str:
@@ -303,7 +310,7 @@ def _message(machine: MachineState, now: float) -> Cell:
             return cell(model.clean(describe_health(machine)), tone)
         if machine.leave_reason and not machine.message:
             return cell(f"asked to leave: {model.clean(machine.leave_reason)}")
-        return cell(message) if machine.message else EMPTY
+        return cell(message if machine.message else model.clean(describe_evidence(machine)))
     sign = OUTCOMES.get(machine.outcome)
     by_vacnet = ", vacnet wrote" if machine.by_vacnet and not machine.stays else ""
     # The age goes first, because a long message is cut at its end.

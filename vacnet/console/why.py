@@ -11,15 +11,17 @@ from textwrap import wrap
 from vacnet.api.answers import DecisionState
 from vacnet.api.past_share import describe_past
 from vacnet.api.rules import FOR_PILOTS, LACKS_ROOM, Reason, Rule
-from vacnet.api.why import FactoryCounts, HoldFacts, Why, describe_queue
+from vacnet.api.why import FactoryCounts, GrowthFacts, HoldFacts, Why, describe_queue
 from vacnet.config.model import DAY_SECONDS
 from vacnet.console import model
+from vacnet.console.why_evidence import full_evidence_lines
 from vacnet.console.why_room import room_lines
 from vacnet.decide.backoff import (
     MACHINES_PER_NOWORK,
     PROOFS_PER_NOWORK,
     UNCONTRADICTED_MIN,
     WindowState,
+    too_many_waiting,
     uncontradicted_limit,
 )
 from vacnet.decide.shares import Choice, Deficit
@@ -77,6 +79,8 @@ def proof_steps(why: Why, width: int, *, plain: bool = False) -> list[tuple[str,
         ("Reserve", _reserve(why)),
         ("Rollout", [str(why.rollout or "")]),
         ("Window", _window(why)),
+        ("Evidence", full_evidence_lines(why)),
+        ("Gain", _gain(why)),
         ("Tickets", _tickets(why)),
         ("Next", _next_window(why)),
         ("Growth", _growth(why)),
@@ -190,6 +194,14 @@ def _last_of_opener(why: Why) -> str:
     return ""
 
 
+def _gain(why: Why) -> list[str]:
+    is_growing = why.window.state in {WindowState.GROWING, WindowState.OPEN}
+    if why.gain in {None, why.window.gain} or not is_growing or (why.queue and why.queue.waiting is not None):
+        return []
+    cause = "machines show their work too slowly to fill a space of this size in time"
+    return [f"{why.window.gain} instead of the target's {why.gain}, because {cause}"]
+
+
 def _tickets(why: Why) -> list[str]:
     window = why.window
     if window.state in {WindowState.OPEN, WindowState.EMPTY}:
@@ -198,10 +210,16 @@ def _tickets(why: Why) -> list[str]:
         return [f"none until the back-off ends, then one ticket for the probe. {_candidates(why)}"]
     count = 1 + (window.gain + 1) * window.proofs
     out = f"1 + (gain {window.gain} + 1) x {plural(window.proofs, 'proof')} = {plural(count, 'ticket')}"
+    if window.machines_waiting and not window.tickets_out:
+        return [f"none while {_too_many_waiting(why, plural(window.proofs, 'proof'))}; otherwise {out}"]
     if why.next_ticket < 0:
         return [f"{out}, all taken; the next proof adds {window.gain + 1} more"]
     free = f"the next free ticket is number {why.next_ticket} (numbering starts at 0)"
     return [f"{out}; {free}. {_candidates(why)}"]
+
+
+def _too_many_waiting(why: Why, working: str) -> str:
+    return f"{why.window.machines_waiting} waiting > {working} / {PROOFS_PER_NOWORK}"
 
 
 def _candidates(why: Why) -> str:
@@ -255,15 +273,24 @@ def _uncontradicted_limit(why: Why) -> str:
     return f"max({UNCONTRADICTED_MIN}, {terms}) = {uncontradicted_limit(unproven, machines):g}"
 
 
+def _allowance(why: Why, growth: GrowthFacts) -> str:
+    """Return how many unproven machines an open target without a count may have."""
+    waiting = why.window.machines_waiting
+    if growth.seems_empty:
+        return f"0, and no successors, because too many only wait: {waiting} of {why.window.unproven}"
+    least = f"{ALLOWANCE_MIN}, {ALLOWANCE_PART:.0%} of {growth.processors} processors"
+    earlier = sum(one.proven_earlier for one in why.has)
+    proven = f"{growth.proven} proven" + (f" (without {earlier} of earlier windows)" if earlier else "")
+    if too_many_waiting(growth.proven, waiting):
+        return f"max({least}) = {growth.allowance:g}, with no gain because {_too_many_waiting(why, proven)}"
+    return f"max({least}, gain {why.window.gain} x {proven}) = {growth.allowance:g}"
+
+
 def _growth(why: Why) -> list[str]:
     growth = why.growth
     if growth is None:
         return []
-    most = (
-        f"max({ALLOWANCE_MIN}, {ALLOWANCE_PART:.0%} of {growth.processors} processors, "
-        f"gain {why.window.gain} x {growth.proven} proven)"
-    )
-    allowance = f"unproven machines: {growth.unproven} now, at most {most} = {growth.allowance:g}"
+    allowance = f"unproven machines: {growth.unproven} now, at most {_allowance(why, growth)}"
     left = f"({growth.allowance:g} - {growth.unproven})"
     if why.queue and why.queue.waiting is not None:
         claimed = why.queue.claimed
@@ -294,6 +321,7 @@ _COLUMNS: tuple[tuple[str, Callable[[FactoryCounts], object]], ...] = (
     ("proofs", lambda one: one.proofs),
     ("noworks", lambda one: one.noworks),
     ("unproven", lambda one: one.unproven),
+    ("waiting", lambda one: one.machines_waiting),
     ("kept", lambda one: one.kept),
     ("awaited", lambda one: one.awaited),
     ("leaving", lambda one: one.leaving),
@@ -306,7 +334,7 @@ _COLUMNS: tuple[tuple[str, Callable[[FactoryCounts], object]], ...] = (
     ),
     ("error", lambda one: one.error_code or ""),
 )
-_DROPPED = ("unproven", "tickets", "awaited", "leaving", "kept", "start", "error")
+_DROPPED = ("unproven", "waiting", "tickets", "awaited", "leaving", "kept", "start", "error")
 """The columns that are dropped on a narrow terminal, in this order."""
 
 

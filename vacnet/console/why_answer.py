@@ -21,6 +21,7 @@ from vacnet.console.host_names import as_ranges
 from vacnet.console.machines import shown_message
 from vacnet.console.targets import FAILS, UNTAKEN, hindrance
 from vacnet.console.why import as_page, proof_steps, rule_before_room
+from vacnet.console.why_evidence import evidence_lines
 from vacnet.console.why_room import (
     has_long_running,
     holder_lines,
@@ -115,6 +116,7 @@ def answer(
         ("Reserve", proof["Reserve"]),
         ("Rollout", proof["Rollout"]),
         ("Space", [f"{_machines(why.has)}{_able_factories(why.has)}"]),
+        ("Evidence", evidence_lines(why)),
         ("Hosts", _on_some_hosts(why.target, space)),
         (
             "Warning",

@@ -241,6 +241,9 @@ class WireMachine(Struct, array_like=True, frozen=True):
     jobs_done: U64 | None = None
     jobs_failed: U64 | None = None
     memory_used_bytes: U64 | None = None
+    evidence: Word = ""
+    evidence_time: Age = 0
+    compared_time: Age = 0
 
 
 class WireDetail(Struct, array_like=True, frozen=True):

@@ -56,6 +56,7 @@ TEXTS = (
     "health",
     "health_output",
     "worker_state",
+    "evidence",
 )
 UNCHANGED = (
     *(*TEXTS, "processors", "proven", "ticket", "by_vacnet", "outdated", "health_by_image"),
@@ -177,6 +178,9 @@ def machine_to_wire(item: MachineItem, now: float) -> WireMachine:
         jobs_done=_to_optional_u64(item.jobs_done),
         jobs_failed=_to_optional_u64(item.jobs_failed),
         memory_used_bytes=_to_optional_u64(item.memory_used_bytes),
+        evidence=truncate(item.evidence, constants.WORD_BYTES_MAX),
+        evidence_time=clamp(round(item.evidence_seconds * 10)),
+        compared_time=clamp(round(item.compared_seconds * 10)),
     )
 
 
@@ -199,6 +203,8 @@ def machine_from_wire(machine: WireMachine, now: float) -> MachineItem:
         cpu_seconds=machine.cpu_deciseconds / 10,
         efficiency=_from_thousandths(machine.efficiency_thousandths),
         efficiency_recent=_from_thousandths(machine.recent_thousandths),
+        evidence_seconds=machine.evidence_time / 10,
+        compared_seconds=machine.compared_time / 10,
     )
 
 

@@ -450,6 +450,9 @@ class MachineItem(msgspec.Struct, frozen=True, kw_only=True):
     jobs_done: int | None = None
     jobs_failed: int | None = None
     memory_used_bytes: int | None = None
+    evidence: str = ""
+    evidence_seconds: float = 0.0
+    compared_seconds: float = 0.0
 
 
 class Detail(msgspec.Struct, frozen=True):

@@ -15,11 +15,12 @@ from vacnet.agent.constraints import CONSTRAINTS, Blocked, StartCheck
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Decision, Reason, Rule
 from vacnet.config.model import Target
+from vacnet.decide.backoff import WindowState, too_many_waiting
 from vacnet.decide.demand import DemandKind
 from vacnet.decide.host_order import Fitness
 from vacnet.decide.placement import GB, Resources
 from vacnet.decide.target_status import Claim, TargetStatus
-from vacnet.decide.tickets import claimed_machines, processors_left
+from vacnet.decide.tickets import claimed_machines, processors_left, proven, seems_empty
 from vacnet.gossip.rows import Hold
 from vacnet.problems import Problem
 from vacnet.quantities import duration, plural, size
@@ -81,6 +82,19 @@ def describe_cap(status: TargetStatus, claims: Sequence[Claim] = (), claimed: in
             f"would need {needed}, but max_processors_running is {most}"
         )
     return ""
+
+
+def describe_waiting(status: TargetStatus) -> str:
+    """Return how machines that only wait hold back a growing or open target; empty if they do not."""
+    if not status.machines_waiting or status.is_paused:
+        return ""
+    waiting = plural(status.machines_waiting, "machine")
+    waiting += " only waits for work" if status.machines_waiting == 1 else " only wait for work"
+    is_open = status.state is WindowState.OPEN
+    if seems_empty(status) if is_open else not status.available:
+        return f"{waiting}, so no more start for now"
+    is_slowed = is_open and too_many_waiting(proven(status), status.machines_waiting)
+    return f"{waiting}, so few more start for now" if is_slowed else ""
 
 
 def why_too_large(target: Target, whole: Resources) -> str:
@@ -308,11 +322,17 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str | Problem | None]] 
     Rule.CAP_CLAIMED: (
         "this factory will start a machine in a moment, unless other factories start enough first"
     ),
-    Rule.TICKET_NONE_FREE: "enough machines are looking for work; more will start when they find some",
+    Rule.TICKET_NONE_FREE: lambda check: (
+        describe_waiting(check.target.status)
+        or "enough machines are looking for work; more will start when they find some"
+    ),
     Rule.TICKET_WAITING: _in_line,
     Rule.TICKET_READY_TO_CLAIM: _in_line,
     Rule.TICKET_CLAIMED: "this factory will start a machine shortly, unless another factory is faster",
-    Rule.OPEN_NOT_DRAWN: "hosts take turns at random, so that not too many machines look for work at once",
+    Rule.OPEN_NOT_DRAWN: lambda check: (
+        describe_waiting(check.target.status)
+        or "hosts take turns at random, so that not too many machines look for work at once"
+    ),
     Rule.CHOICE_PAUSE: "this factory could start a machine, but it pauses briefly between decisions",
     Rule.CHOICE_KEPT: "this factory could start a machine, but the room is meant for another target",
     Rule.CHOICE_GAVE_WAY: _gave_way,

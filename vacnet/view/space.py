@@ -50,6 +50,7 @@ from vacnet.gossip.observer import Observer
 from vacnet.gossip.rows import NO_HOLD, Asking, Flags, TargetRow, initial_window, merge_holds, merge_windows
 from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
+from vacnet.view.evidence import evidence_of
 from vacnet.view.failing import fails_everywhere
 from vacnet.view.notices import differences, name_conflict
 from vacnet.view.past_shares import factor_for_due, past_share_of
@@ -75,19 +76,20 @@ def view_of(agent: Agent, now: float) -> SpaceView:
     return ViewBuilder(agent.scheduler, agent.activity, now).view()
 
 
-def with_marks(machines: Iterable[MachineState], agent: Agent) -> list[MachineState]:
+def with_marks(machines: Iterable[MachineState], agent: Agent, now: float) -> list[MachineState]:
     """Add what only a factory's agent knows about its machines."""
     targets = agent.scheduler.targets.values()
     own = {one.uuid: (one, target) for target in targets for one in target.local.unfinished()}
-    return [_marked(one, *own[one.uuid]) if one.uuid in own else one for one in machines]
+    return [_marked(one, *own[one.uuid], now) if one.uuid in own else one for one in machines]
 
 
-def _marked(shown: MachineState, machine: OwnMachine, target: ScheduledTarget) -> MachineState:
+def _marked(shown: MachineState, machine: OwnMachine, target: ScheduledTarget, now: float) -> MachineState:
     activity = machine.activity
     report = machine.activity.report
     return replace(
         shown,
         proven=shown.proven or machine.proved_at is not None,
+        evidence=None if shown.proven else evidence_of(machine, target, now),
         outdated=is_outdated(machine, target),
         worker_state=activity.state.value if activity.state else "",
         jobs_running=activity.running,

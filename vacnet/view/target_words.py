@@ -10,7 +10,7 @@ from vacnet.api.space import OutcomeState
 from vacnet.decide.backoff import WindowState
 from vacnet.outcomes import Kind
 from vacnet.quantities import duration, plural
-from vacnet.view.reasons import describe_cap
+from vacnet.view.reasons import describe_cap, describe_waiting
 from vacnet.view.why import first_in_line
 
 
@@ -26,15 +26,17 @@ def explain_window(target: ScheduledTarget, outcomes: Sequence[OutcomeState], no
     if status.state is WindowState.PROBING:
         return _explain_probing(target)
     cap = describe_cap(status)
+    waiting = describe_waiting(status)
     if status.state is WindowState.GROWING:
-        words = f"{plural(status.proofs, 'machine')} found work; each success lets more machines start"
+        found = plural(status.proofs, "machine")
+        words = f"{found} found work; {waiting or 'each success lets more machines start'}"
     elif not status.machines_running + status.machines_starting:
         words = "no machine is running"
     elif status.demand.is_known:  # most have a job, although their age does not prove it yet
         words = f"{plural(status.machines_running + status.machines_starting, 'machine')} running"
     else:
         found = plural(status.proven_running, "running machine")
-        words = f"{found} found work, {status.unproven} still looking"
+        words = f"{found} found work, {status.unproven} still looking" + (waiting and f"; {waiting}")
     return f"{words}; at its limit: {cap}" if cap else words
 
 
@@ -63,7 +65,9 @@ def explain_taking_back(target: ScheduledTarget) -> str:
 
 def _explain_probing(target: ScheduledTarget) -> str:
     if target.status.taken & 1:
-        return "one machine is looking for work"
+        looking = target.status.taken.bit_count()  # several, if the evidence that added tickets has lapsed
+        machines = "one machine is" if looking == 1 else f"{looking} machines are"
+        return f"{machines} looking for work"
     who = _next_prober(target)
     return f"host {who} tries next" if who else "no host can try right now"
 

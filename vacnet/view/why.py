@@ -26,8 +26,9 @@ from vacnet.api.why import (
 )
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import TargetReport, TargetStatus
-from vacnet.decide.tickets import allowance, chance, free_tickets, looking, priority, proven
+from vacnet.decide.tickets import allowance, chance, free_tickets, looking, priority, proven, seems_empty
 from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TICKETS, Hold
+from vacnet.view.evidence import evidence_facts
 from vacnet.view.past_shares import past_share_of
 from vacnet.view.queues import queue_of
 from vacnet.view.reasons import explain_target
@@ -81,6 +82,8 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         rollout=rollout_of(target, now),
         minimum=minimum_of(target),
         shortage=Shortages(scheduler, now).of(target),
+        evidence=evidence_facts(target, now),
+        gain=definition.gain,
     )
 
 
@@ -113,6 +116,8 @@ def _counts(report: TargetReport, status: TargetStatus, delay: int, now: float) 
         leaving=row.processors_leaving if report.live else 0,
         doubted=row.doubted and not delay,  # the rows of a factory in reserve always say so
         overflow_after_seconds=delay,
+        machines_waiting=row.machines_waiting if report.live else 0,
+        proven_earlier=row.proven_earlier if report.live else 0,
     )
 
 
@@ -146,6 +151,7 @@ def _window(target: ScheduledTarget, now: float) -> WindowFacts:
         unproven=status.unproven,
         tickets_out=status.available,
         machines_excusing=target.space.machines_excusing(status, now),
+        machines_waiting=status.machines_waiting,
     )
 
 
@@ -190,6 +196,7 @@ def _growth(scheduler: Scheduler, target: ScheduledTarget) -> GrowthFacts:
         unproven=looking(status),
         candidates=len(status.candidates),
         chance=chance(status, processors),
+        seems_empty=seems_empty(status),
     )
 
 

@@ -10,14 +10,16 @@ from collections import Counter
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from tests import wording
 from tests.support import scenes
 from tests.support.canned_factory import answering, answers
 from tests.unit.console.test_console_why import IDLE
 from vacnet.api.answers import WhyState
+from vacnet.api.evidence import EvidenceFacts
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.simulate import LIVE_SPACE, SimulationProgress, build_site, live_scenario
+from vacnet.cli.simulate import LIVE_SPACE, USES_CPU, SimulationProgress, build_site, live_scenario
 from vacnet.console.simulate import LEGEND
 from vacnet.quantities import duration
 
@@ -164,9 +166,9 @@ def test_each_mistake_of_a_scenario_has_its_line(vacnet, tmp_path):
     assert work.startswith(f"vacnet: {bad}:13: payloads.one.work_seconds: 0 ")
 
 
-def live_answers(space):
+def live_answers(space, why=IDLE):
     whys = {
-        f"/v1/targets/{target.name}/why": WhyState(factory=space.factory, time=scenes.NOW, why=IDLE)
+        f"/v1/targets/{target.name}/why": WhyState(factory=space.factory, time=scenes.NOW, why=why)
         for target in space.targets
     }
     return {**answers(), "/v1/space": space, **whys}
@@ -187,6 +189,25 @@ def test_the_live_space_is_what_the_factory_says_and_the_rest_is_told_as_assumed
     for target in space.targets:
         assert any(text.startswith(f"{target.name}: ") for text in result["assumed"])
     assert result["assumed"][0] in shown.stdout
+
+
+def _live_pilots(short_path, **changes):
+    """Return the scenario of a live space whose `why` has these changes, and the assumptions."""
+    live = live_answers(scenes.SPACES["healthy"], replace(IDLE, **changes))
+    with answering(short_path / "control.sock", live) as socket:
+        file, _, assumed = live_scenario(FactoryOptions(socket=socket, config=short_path))
+    return tomllib.loads(file.data.decode()), assumed
+
+
+def test_a_gain_that_vacnet_has_raised_is_not_simulated_as_the_targets_own(short_path):
+    scenario, _ = _live_pilots(short_path, gain=2, window=replace(IDLE.window, gain=16))
+    assert {target["gain"] for target in scenario["targets"].values()} == {2}
+
+
+def test_it_is_told_as_assumed_that_jobs_show_in_cpu_time(short_path):
+    facts = EvidenceFacts(empty_seconds=0, empty_cpu_seconds=0, waiting_age_seconds=None, machines=())
+    scenario, assumed = _live_pilots(short_path, evidence=facts)
+    assert sum(USES_CPU in text for text in assumed) == len(scenario["targets"])
 
 
 @pytest.mark.parametrize("jobs", ["jobs_per_hour=60", "jobs=[[0, 5]]"])

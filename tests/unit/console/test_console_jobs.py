@@ -125,7 +125,9 @@ def test_the_running_jobs_are_only_a_minimum_while_a_factory_is_down():
 def test_a_factory_lists_what_its_workers_do():
     (node,) = deaf_site(1).until(100).nodes
     (uuid,) = node.workers
-    listed = with_marks([make_machine(0, "app", "running", uuid=uuid), WORKERS.machines[-1]], node.agent)
+    listed = with_marks(
+        [make_machine(0, "app", "running", uuid=uuid), WORKERS.machines[-1]], node.agent, node.now
+    )
     seen = [
         (one["worker_state"], one["jobs_running"], one["jobs_done"]) for one in msgspec.to_builtins(listed)
     ]

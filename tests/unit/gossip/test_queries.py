@@ -268,12 +268,22 @@ def _machine(number=1, message="200 done"):
         jobs_running=2,
         jobs_done=1 << 33,
         memory_used_bytes=700 << 20,
+        evidence="cpu-time",
+        evidence_seconds=95.5,
+        compared_seconds=4.0,
     )
 
 
 def test_a_machine_is_the_same_after_the_way():
     wire = queries.machine_to_wire(_machine(), 200.0)
     assert queries.machine_from_wire(wire, 200.0) == _machine()
+
+
+def test_a_machine_of_an_older_release_shows_no_evidence():
+    wire = queries.machine_to_wire(_machine(), 200.0)
+    known = wire.__struct_fields__.index("evidence")
+    older = msgspec.convert(msgspec.structs.astuple(wire)[:known], type(wire))
+    assert not queries.machine_from_wire(older, 200.0).evidence
 
 
 def test_what_a_machine_wrote_cannot_move_the_cursor_of_who_asks():
@@ -310,6 +320,9 @@ def test_the_longest_item_fits_into_a_full_query():
         message="m" * 500,
         health="h" * 16,
         health_output="o" * 500,
+        evidence="e" * 16,
+        evidence_seconds=1e12,
+        compared_seconds=1e12,
     )
     answer = decode(Type.ANSWER, queries.encode_answer(question, QueryResult(machines=(longest,)), 1e9))
     assert isinstance(answer, Answer)

@@ -254,9 +254,9 @@ def test_a_machine_that_is_proven_by_age_is_shown_so():
         agent.handle(HostChanged(HostFacts()), now)
     agent.handle(MachineStarted(starts[0].uuid), now)
     shown = [make_machine(1, starts[0].target.name, "running", uuid=starts[0].uuid, proven=False)]
-    assert not with_marks(shown, agent)[0].proven
+    assert not with_marks(shown, agent, now)[0].proven
     agent.handle(Woke(0.0), now + starts[0].target.fizzle_seconds + 1)
-    assert with_marks(shown, agent)[0].proven
+    assert with_marks(shown, agent, now)[0].proven
 
 
 def test_the_machines_of_a_silent_host_are_due_to_nobody():

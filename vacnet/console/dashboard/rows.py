@@ -152,10 +152,15 @@ FACTORIES = PaneKind(
 
 
 def _summarize_machine(machine: MachineState) -> str:
-    parts = (f"{machine.name} on {machine.factory}", f"id {machine.id}", machines.shown_message(machine))
-    return "; ".join(
-        filter(None, (*parts, machines.describe_health(machine), machines.describe_work(machine)))
+    parts = (
+        machines.describe_evidence(machine),  # first, because a narrow terminal cuts off the end
+        f"{machine.name} on {machine.factory}",
+        f"id {machine.id}",
+        machines.shown_message(machine),
+        machines.describe_health(machine),
+        machines.describe_work(machine),
     )
+    return "; ".join(filter(None, parts))
 
 
 def _machine_text(machine: MachineState) -> str:

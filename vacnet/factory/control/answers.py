@@ -198,7 +198,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             ]
         )
         ended_ids = {one.id for one in last}  # one may have ended while the record was read
-        live = (one for one in with_marks(self.manager.live(), self.agent) if one.id not in ended_ids)
+        marked = with_marks(self.manager.live(), self.agent, boot_seconds())
+        live = (one for one in marked if one.id not in ended_ids)
         return self._with_stays(Machines(factory=name, time=time.time(), machines=(*live, *last)))
 
     def _with_stays(self, found: _Machines) -> _Machines:

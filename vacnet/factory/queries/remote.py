@@ -33,6 +33,7 @@ from vacnet.api.answers import (
     SpaceMachines,
     WhyState,
 )
+from vacnet.api.evidence import Evidence
 from vacnet.api.rollouts import HostRollout
 from vacnet.api.space import MachineState
 from vacnet.api.why import Why
@@ -103,6 +104,7 @@ def _shift_time(at: float | None, seconds: float) -> float | None:
 
 def _machine_item(machine: MachineState, ahead: float) -> MachineItem:
     """Return a machine in the form that is sent; `ahead` is Unix time minus the agent's clock."""
+    evidence = machine.evidence or Evidence("", 0.0)
     return MachineItem(
         **_same_fields(machine),
         created_at=machine.created - ahead,
@@ -111,6 +113,9 @@ def _machine_item(machine: MachineState, ahead: float) -> MachineItem:
         deadline_at=machine.deadline - ahead,
         efficiency=machine.cpu_efficiency,
         efficiency_recent=machine.cpu_efficiency_recent,
+        evidence=evidence.kind,
+        evidence_seconds=evidence.seconds,
+        compared_seconds=evidence.compared_seconds,
     )
 
 
@@ -125,6 +130,7 @@ def _machine_state(item: MachineItem, factory: str, ahead: float, now: float) ->
     """
     started = _shift_time(item.started_at, ahead)
     ended = _shift_time(item.ended_at, ahead)
+    evidence = Evidence(item.evidence, item.evidence_seconds, item.compared_seconds)
     return MachineState(
         **_same_fields(item),
         factory=factory,
@@ -135,6 +141,7 @@ def _machine_state(item: MachineItem, factory: str, ahead: float, now: float) ->
         cpu_efficiency=item.efficiency,
         cpu_efficiency_recent=item.efficiency_recent,
         deadline=now if item.deadline_at is None else item.deadline_at + ahead,
+        evidence=evidence if evidence.kind else None,
     )
 
 
@@ -453,7 +460,8 @@ class QueryResponder(msgspec.Struct, kw_only=True):
         self.feed(QuestionAnswered(query, await gather(query.after) if gather else QueryResult()))
 
     async def _machines(self, after: str) -> QueryResult:
-        live = (machine for machine in with_marks(self.manager.live(), self.agent()) if machine.id > after)
+        marked = with_marks(self.manager.live(), self.agent(), boot_seconds())
+        live = (machine for machine in marked if machine.id > after)
         return _page(sorted(live, key=lambda machine: machine.id))
 
     async def _ended_machines(self, after: str) -> QueryResult:
