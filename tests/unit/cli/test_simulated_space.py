@@ -2,13 +2,16 @@
 
 import time
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 from tests import wording
+from tests.simulation.why_checker import wrong
 from tools.waiting import until
 from vacnet.api.answers import HoldOrder, StopOrder
 from vacnet.api.client import ClientError
+from vacnet.api.evidence import EvidenceKind
 from vacnet.cli import simulated_space
 from vacnet.cli.simulated_space import SNAPSHOT_SECONDS, SimulatedSource
 from vacnet.command_errors import CommandError
@@ -47,6 +50,18 @@ def test_the_space_is_shown_by_a_factory_that_is_never_down():
     with pytest.raises(CommandError) as refused:
         SimulatedSource(replace(SITE, hosts=(failing,)), pace=1.0)
     wording.check(refused.value)
+
+
+def test_evidence_is_shown_and_every_why_adds_up_while_pilots_work_and_wait():
+    pilots = Payload(work_seconds=3000.0, empty_seconds=500.0, jobs=((0.0, 4),))
+    site = replace(SITE, targets=(Target(name=BUSY, target_share=1.0),), payloads={BUSY: pilots})
+    source = SimulatedSource(site, pace=1.0, seed=1)
+    kinds = set()
+    for seconds in range(10, 500, 10):
+        source.pass_time(seconds, SNAPSHOT_SECONDS)
+        kinds |= {one.evidence.kind for one in source.space_machines().machines if one.evidence}
+        assert wrong(msgspec.json.decode(msgspec.json.encode(source.why(BUSY).why))) == []
+    assert kinds == {EvidenceKind.LASTING_USE, EvidenceKind.WAITING}
 
 
 def test_machines_and_decisions_of_every_host_can_be_seen():
