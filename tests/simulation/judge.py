@@ -217,7 +217,7 @@ class Judge:
             idle, _ = self.idle_now(left)
             if idle <= (1 - FULL) * self.site.processors:
                 self.full_at = now
-        found = {name for name, since in self.work_since.items() if now >= since + self.to_find(name, since)}
+        found = [name for name, since in self.work_since.items() if now >= since + self.to_find(name, since)]
         if found:
             idle, kept = self.idle_now({name: left[name] for name in found})
             self.idle.append(idle)
