@@ -481,4 +481,4 @@ def test_workers_with_a_small_share_are_drawn_beside_jobs_of_a_second():
 def test_pilots_get_a_probe_and_then_their_share_beside_an_endless_backlog():
     pilots = (PILOTS, "empty_hours = [[0, 0.1]]\nwork_seconds = 3000")
     site = CompetingSite(2, 4, workers=(WORKERS, backlog()), pilots=pilots)
-    assert site.until(2400).workers("pilots") == 4
+    assert site.until(700).workers("pilots") == 4

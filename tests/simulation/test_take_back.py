@@ -189,7 +189,8 @@ def test_those_that_end_first_are_asked():
 
 @pytest.mark.slow
 def test_a_target_without_a_command_gets_room_once_it_is_woken():
-    run = Run(3, 4, {"rq": (options(1), STAYS), "plain": (options(1, asks=QUICK), LATE)}).until(900)
+    plain = options(1, "backoff_seconds = 3600", asks=QUICK)
+    run = Run(3, 4, {"rq": (options(1), STAYS), "plain": (plain, LATE)}).until(900)
     assert run.asked_to_leave == []
     run.nodes[0].tell(WakeOrdered("plain"))
     assert run.until(1800).processors() == {"rq": 6, "plain": 6}

@@ -26,6 +26,7 @@ from vacnet.agent.long_running.own_rollout import OwnRollout
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.room.awaited import AwaitedRoom
+from vacnet.agent.room.next_probe import NextProbe
 from vacnet.agent.room.starvation import Starvation
 from vacnet.agent.space_target import SpaceTarget, new_space_target
 from vacnet.agent.workers.watch import WorkerWatch
@@ -72,6 +73,7 @@ class ScheduledTarget(msgspec.Struct):
     watch: WorkerWatch
     awaited: AwaitedRoom = msgspec.field(default_factory=AwaitedRoom)
     starvation: Starvation = msgspec.field(default_factory=Starvation)
+    next_probe: NextProbe = msgspec.field(default_factory=NextProbe)
     turn: OwnTurn = msgspec.field(default_factory=OwnTurn)
     rollout: OwnRollout = msgspec.field(default_factory=OwnRollout)
     missed_push: MissedPush | None = None

@@ -36,6 +36,7 @@ from vacnet.agent.long_running.minimum import review_take_over
 from vacnet.agent.long_running.replacing import Replacing
 from vacnet.agent.members import CountedMembers, members_of, rule_version_of
 from vacnet.agent.readiness import Host
+from vacnet.agent.room.probe_cost import ProbeCosts
 from vacnet.agent.room.reservation import KeepRoom
 from vacnet.agent.room.standing import Standings, announce_possible
 from vacnet.agent.room.take_back import TakeBack
@@ -385,6 +386,9 @@ class Scheduler:
         if not takes_back:
             return
         found = Standings(self.targets, self.space_capacity, self.settings.weight, self.rules)
+        costs = ProbeCosts(self.capacity, found, now)
+        for target in self.in_turn():
+            self.wake(costs.review(target))
         factories = members.live + 1
         look = TakeBack(self.capacity, found, self.space_processors, factories, self.rng, now, self.rules)
         for target in self.in_turn(look.in_order()):

@@ -53,6 +53,10 @@ class Shortage(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it has its share, so that no busy machine has to leave for it."""
     turn_in: float | None
     """If it waits for its turn, the longest time until a machine is asked to leave for it, in seconds."""
+    probe_in: float | None = None
+    """If its jobs are not counted, the seconds until machines may be asked to leave for its probe."""
+    probe_reason: str = ""
+    """Why not sooner, in words."""
 
     @property
     def noun(self) -> str:
@@ -62,6 +66,11 @@ class Shortage(msgspec.Struct, frozen=True, kw_only=True):
     def turn(self) -> str:
         """When its turn comes, in words; empty if it does not wait for one."""
         return "" if self.turn_in is None else f"its turn comes within about {duration(self.turn_in)}"
+
+    @property
+    def probe(self) -> str:
+        """When its next probe is due, in words; empty if it does not wait for that."""
+        return "" if self.probe_in is None else f"its next probe is due in {duration(self.probe_in)}"
 
     def others(self, target: str) -> list[Holding]:
         return [one for one in self.holders if one.target != target]

@@ -25,6 +25,7 @@ from vacnet.console.why_evidence import evidence_lines
 from vacnet.console.why_room import (
     has_long_running,
     holder_lines,
+    probe_line,
     room_remedy,
     share_of_resource,
     taking_back_lines,
@@ -104,7 +105,7 @@ def answer(
         head = f"{why.target} on {why.factory}: {_verdict(why, rules[0])}"
         remedies = _remedies(why, rules)
         is_about_room = not why.vetoes and not (rule_before and why.minimum)
-        room = [*holder_lines(why), *taking_back_lines(why)] if is_about_room else []
+        room = [*holder_lines(why), probe_line(why), *taking_back_lines(why)] if is_about_room else []
         facts += [("Output", output), ("Room", room), ("Has", [standing])]
         remedies = [f"on {why.factory}:", *remedies] if remedies and there else remedies
     bad_polls = _warnings(why.target, space, Topic.QUEUES)
@@ -223,6 +224,8 @@ def _verdict(why: Why, rule: str) -> str:
         return "nothing has been decided yet"
     if rule in LACKS_ROOM and why.shortage and why.shortage.turn:
         return f"it takes turns with other targets; {why.shortage.turn}"
+    if why.shortage and why.shortage.probe and not why.vetoes:
+        return why.shortage.probe
     has_no_chance = rule == Rule.OPEN_NOT_DRAWN and why.growth is not None and why.growth.chance <= 0
     return NO_START if has_no_chance else advice_for(rule).verdict
 

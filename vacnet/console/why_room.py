@@ -18,6 +18,11 @@ def room_remedy(why: Why) -> str:
         return _wait_for(why.holders[0], why)
     if shortage.turn:
         return "wait; to avoid turns, add a host, or set min_machines_running so that a worker always runs"
+    if shortage.probe:
+        return (
+            "wait: a machine of another target then leaves after its job, or at the end of its turn; "
+            f"if {why.target} has work now, run `vacnet target wake {why.target}`"
+        )
     if not (others := shortage.others(why.target)):
         return "for more machines, add a host, or lower what each machine needs"
     givers = [one.target for one in others if one.can_leave or one.leaving or not one.staying]
@@ -52,7 +57,13 @@ def _wait_for(holder: RoomHolder, why: Why) -> str:
 
 def room_lines(why: Why) -> list[str]:
     turn = why.shortage.turn if why.shortage else ""
-    return [*holder_lines(why), turn, *taking_back_lines(why), *_room_kept(why)]
+    return [*holder_lines(why), turn, probe_line(why), *taking_back_lines(why), *_room_kept(why)]
+
+
+def probe_line(why: Why) -> str:
+    """Return when machines of other targets may be asked to leave for the target's probe, and why then."""
+    shortage = why.shortage
+    return f"{shortage.probe}, {shortage.probe_reason}" if shortage and shortage.probe else ""
 
 
 def taking_back_lines(why: Why) -> list[str]:

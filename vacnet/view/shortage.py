@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
+import math
 from functools import cached_property
 
 import msgspec
 
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.long_running.minimum import own_minimum
-from vacnet.agent.room.standing import Standings
+from vacnet.agent.room.next_probe import ProbeDelay
+from vacnet.agent.room.standing import ROUNDING, Standing, Standings
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Rule
 from vacnet.api.shortage import Holding, Minimum, Shortage
 from vacnet.decide import resources
+from vacnet.decide.backoff import PROBES_PART
 from vacnet.decide.resources import Resource
 
 HOST_IS_FULL = frozenset({Rule.FIT_NONE, Rule.ROOM_AWAITED, Rule.ROOM_FILLING, Rule.ROOM_KEPT})
+PROBE_REASONS = {
+    ProbeDelay.BACK_OFF: "when its back-off ends",
+    ProbeDelay.LEAST_WAIT: "because machines are asked to leave for its probes at most once a minute",
+    ProbeDelay.COST: f"because more frequent probes could cost over 1/{1 / PROBES_PART:g} of the space",
+}
 
 
 def minimum_of(target: ScheduledTarget) -> Minimum | None:
@@ -46,12 +54,16 @@ class Shortages(msgspec.Struct, frozen=True, dict=True):
             return None
         standing = self._standings.of(shared)[target.name]
         is_urgent = target.starvation.is_starved or target.demand.for_minimum > 0
+        can_leave = any(one.can_leave for one in holders)
+        probe_in = self._probe_in(target) if can_leave and _lacks_machine(standing) else None
         return Shortage(
             resource=resource.value,
             holders=tuple(holders),
             machines_due=round(standing.machines_due, 2) if resource is shared else None,
             has_share=standing.has > 0 and standing.machines_short <= 0 and not is_urgent,
-            turn_in=self._turn_in(target) if any(one.can_leave for one in holders) else None,
+            turn_in=self._turn_in(target) if can_leave else None,
+            probe_in=probe_in,
+            probe_reason="" if probe_in is None else PROBE_REASONS[target.next_probe.delay],
         )
 
     def in_space(self, target: ScheduledTarget) -> Shortage | None:
@@ -71,6 +83,15 @@ class Shortages(msgspec.Struct, frozen=True, dict=True):
         takes_turns = self.scheduler.rules.shares_resources and starvation.is_starved and not is_served
         left = starvation.explained_until - self.now
         return left if takes_turns and left > 0 else None
+
+    def _probe_in(self, target: ScheduledTarget) -> float | None:
+        probe = target.next_probe
+        return max(0.0, probe.due_at - self.now) if probe.is_early and probe.due_at < math.inf else None
+
+
+def _lacks_machine(standing: Standing) -> bool:
+    """Return whether a target has no machine, or is a whole one below its part by shares alone."""
+    return standing.has <= ROUNDING or standing.has + standing.size <= standing.own + ROUNDING
 
 
 def _holding(target: ScheduledTarget, resource: Resource) -> Holding:

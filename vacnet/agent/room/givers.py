@@ -83,6 +83,8 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
         """Whether it has no machine, and gets a turn if need be. Pilots get one only from workers."""
         if not (self.taker.starvation.is_starved and self.rules.shares_resources):
             return False
+        if self.taker.next_probe.is_early:
+            return False
         has_workers = any(one.has_long_running for one in self.check.capacity.occupants())
         return self.taker.may_have_work and (self.taker.demand.is_known or has_workers)
 
@@ -126,6 +128,14 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
     def is_probe_in_spare_room(self) -> bool:
         """Whether the taker's jobs are not counted, and spare machines leave enough room for its probe."""
         return not self.taker.demand.is_known and bool(self.spare) and self.fitting(self.spare) > 0
+
+    @property
+    def probe_idles_room(self) -> bool:
+        """Whether the taker may have no work, and smaller machines would leave for its probe one by one."""
+        if not self.taker.next_probe.is_due:
+            return False
+        capacity = self.check.capacity
+        return placement.frees_gradually(self.taker.definition, capacity.whole(), capacity.machines())
 
     def idle_in_space(self, giver: ScheduledTarget) -> int:
         """Return how many idle workers of a target give way to the taker."""

@@ -174,6 +174,10 @@ class Standings(msgspec.Struct, dict=True):
         needed = _per_processor(resource, target) * self._totals[Resource.PROCESSORS]
         return needed > self._totals[resource] + ROUNDING
 
+    def whole(self, resource: Resource) -> float:
+        """Return how much the space has of a resource x weight."""
+        return self.capacity if resource is Resource.PROCESSORS else self._totals[resource]
+
     @cached_property
     def _totals(self) -> Mapping[Resource, float]:
         users = [one for one in self.targets.values() if one.status.work]
@@ -207,12 +211,13 @@ def announce_possible(target: ScheduledTarget, capacity: Capacity) -> None:
 
 
 def more_machines(target: ScheduledTarget) -> float:
-    """Return how many more machines a target has shown work for."""
+    """Return how many more machines a target has shown work for. A probe that is due counts as one."""
     status = target.space.status
     if not target.may_have_work:
         return 0
     if status.state is WindowState.PROBING:
-        return int((status.window.is_woken or bool(status.demand.waiting)) and not status.taken)
+        is_due = status.window.is_woken or bool(status.demand.waiting) or target.next_probe.is_due
+        return int(is_due and not status.taken)
     return min(
         placement.allowed_by_limits(status), status.demand.wanted if status.demand.is_known else math.inf
     )

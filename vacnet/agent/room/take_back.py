@@ -24,6 +24,7 @@ from vacnet.agent.demand_source import TakeOver
 from vacnet.agent.events import AskToLeave, StopMachine
 from vacnet.agent.long_running.minimum import move_out_of_the_way
 from vacnet.agent.room.givers import GUESS_SECONDS, Givers, Leavers
+from vacnet.agent.room.probe_cost import WAIT_SECONDS_MAX
 from vacnet.agent.room.standing import Standings
 from vacnet.api.rules import LACKS_ROOM
 from vacnet.decide import placement, tickets
@@ -173,6 +174,8 @@ class TakeBack(msgspec.Struct, dict=True):
         status = target.space.status
         if not self.rules.knows_demand:
             return placement.PATIENCE_SECONDS
+        if target.next_probe.is_due:
+            return 0.0
         failures = status.window.streak if status.state is WindowState.PROBING else status.uncontradicted
         if failures > 1 and (not givers.machines_due or givers.is_probe_in_spare_room):
             return placement.PATIENCE_SECONDS  # only machines without a job would give way
@@ -186,6 +189,8 @@ class TakeBack(msgspec.Struct, dict=True):
     def _choose(self, target: ScheduledTarget, givers: Givers, short: int, *, only_idle: bool) -> Leavers:
         """Choose who leaves. Hosts that have long waited for a job to end do not keep this one from it."""
         patience = givers.leave_seconds + placement.MARGIN_SECONDS if givers.is_urgent else math.inf
+        if givers.probe_idles_room:
+            patience = WAIT_SECONDS_MAX
         needed = 0 if only_idle else self._needed(target, short, patience)
         for_idle = self._needed(target, short, GUESS_SECONDS) if givers.idle else 0
         return givers.choose(needed, for_idle)

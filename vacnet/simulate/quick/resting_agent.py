@@ -54,5 +54,6 @@ class RestingAgent(Agent):
             return now
         room = target.awaited
         take_back_at = room.due if room.processors or room.has_turn else room.due + self.slack_seconds
-        times = (target.reservation.next_change(now), take_back_at, status.window.ends_at())
+        probe_at = target.next_probe.due_at
+        times = (target.reservation.next_change(now), take_back_at, status.window.ends_at(), probe_at)
         return min((at for at in times if at > now), default=math.inf)

@@ -15,6 +15,7 @@ from vacnet.agent.local_target import new_local_target
 from vacnet.agent.members import RULE_VERSION, CountedMembers
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.room.givers import Givers
+from vacnet.agent.room.probe_cost import ProbeCosts
 from vacnet.agent.room.reservation import KeepRoom
 from vacnet.agent.room.standing import Standings, announce_possible
 from vacnet.agent.room.take_back import TakeBack
@@ -162,6 +163,11 @@ class Host:
         self.recount()
         weight = self.settings.weight
         return Standings(self.targets, self.space_processors * weight, weight, self.rules)
+
+    def review_probes(self):
+        """Return when the next probe is due."""
+        costs = ProbeCosts(self.capacity, self.standings(), self.now)
+        return min(costs.review(target) for target in self.targets.values())
 
     def givers(self, taker):
         standings = self.standings()
