@@ -68,6 +68,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """The longest wait of a job for such workers, in seconds."""
     starved: float | None = None
     """The most minutes in which jobs waited for such workers and none started; None without rivals."""
+    delay: float | None = None
+    """For pilots, in % of Vac 3's; see `yardstick.delay`."""
 
 
 class Needs(msgspec.Struct, frozen=True):
@@ -196,6 +198,7 @@ class Judge:
             central=worst and worst.central,
             late=worst and worst.late,
             vain=yardstick.in_vain(self.site, self.log, self.workloads),
+            delay=yardstick.delay(self.site, self.seed, self.workloads),
             jobless=self.long_running.jobless(),
             longest=self.long_running.longest_wait(),
             starved=self.long_running.starved_seconds / 60 if self.long_running.has_rivals else None,

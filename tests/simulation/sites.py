@@ -104,6 +104,7 @@ def drawn(seed):
         "drawn-queues": _draw_site_with_queues,
         "drawn-weeks": _draw_weeks,
         "drawn-rivals": _draw_rivals,
+        "drawn-pilots": _draw_pilots,
     }
     names = {f"{kind}-{number}": draw for kind, draw in kinds.items() for number in range(1, DRAWN + 1)}
     return {name: judged_site(name, draw(Random(f"{seed} {name}")), general) for name, draw in names.items()}
@@ -273,3 +274,45 @@ def _draw_rivals(rng):
             targets[name]["idle_seconds"], payloads[name]["counts_running"] = 120, rng.random() < 0.5
     goals = {"starved": {"most": STARVED_MINUTES, "because": STARVED}}
     return {"hours": 1, "factories": {"host": host}, "targets": targets, "payloads": payloads, "goals": goals}
+
+
+TRAPS_PART = 0.25
+
+
+def _draw_pilots(rng):
+    """Draw a site whose pilots write no file and have some traps, and whose jobs come in bursts."""
+    life = _between(rng, 600, 7200)
+    hours = round(max(3, 4 * life / 3600), 2)
+    count, processors = rng.randint(1, 3), 8 * rng.randint(1, 4)
+    factories = {"host": {"count": count, "processors": processors, "benchmark": {"HS06": 20}}}
+    if rng.random() < 0.5:
+        other = rng.choice(({"benchmark": {"HS06": 10}}, {"measures_cpu": False, "extra_boot_seconds": 120}))
+        factories["other"] = factories["host"] | {"count": 1} | other
+    targets, payloads = {}, {}
+    for name in ("target1", "target2")[: rng.randint(1, 2)]:
+        targets[name] = {"target_share": rng.randint(1, 10)}
+        at = sorted(round(rng.uniform(0, 0.7 * hours), 2) for _ in range(rng.randint(2, 4)))
+        jobs = [[hour, _between(rng, 2, 2 * count * processors)] for hour in at]
+        payloads[name] = {"work_seconds": life, "jobs": jobs} | _draw_pilot(rng)
+    return {"hours": hours, "factories": factories, "targets": targets, "payloads": payloads}
+
+
+def _draw_pilot(rng):
+    """Return how a pilot behaves."""
+    pilot = {
+        "boot_seconds": _between(rng, 10, 90),
+        "empty_seconds": _between(rng, 60, 300),
+        "stays": rng.random() < 0.5,
+    }
+    traps = (
+        {"benchmark_seconds": _between(rng, 20, 120)},
+        {"cold_cache_seconds": _between(rng, 60, 300)},
+        {"guest_boot_seconds": _between(rng, 60, 240)},
+        {"copying_part": rng.choice((0.3, 1))},
+        {"empty_seconds": _between(rng, 600, 2400), "ask_again_seconds": 60},
+        {"spinning_part": 0.02},
+    )
+    for trap in traps:
+        if rng.random() < TRAPS_PART:
+            pilot |= trap
+    return pilot

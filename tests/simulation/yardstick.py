@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
+from vacnet.config.model import Proof
 from vacnet.outcomes import Kind
 from vacnet.simulate.central.scheduler import run_central
+from vacnet.simulate.vac3 import run_vac3
 from vacnet.simulate.waits import waits_of
 
 FACTOR, SECONDS, INTERVAL_MAX = 1.2, 2.0, 30.0
@@ -43,6 +45,27 @@ def waits(site, seed, workloads):
             allowed = FACTOR * best + SECONDS + min(target.work_seconds, INTERVAL_MAX)
             found[target.name] = Wait(own, best, allowed)
     return found
+
+
+def delay(site, seed, workloads):
+    """Return how much longer than under the central scheduler jobs wait, in % of the same for Vac 3.
+
+    None unless all targets are pilots that write no file, and have a finite number of jobs.
+    """
+    for target in site.targets:
+        is_plain = target.proof is Proof.FIZZLE and not target.work_command
+        if not is_plain or site.payload(target.name).is_endless:
+            return None
+    best, vac = (
+        _all_waits(site, run(site, seed, lambda _part: None).workloads) for run in (run_central, run_vac3)
+    )
+    return 100 * (_all_waits(site, workloads) - best) / (vac - best) if vac > best else None
+
+
+def _all_waits(site, workloads):
+    return sum(
+        seconds * jobs for one in workloads.values() for seconds, jobs in one.queue.waits(site.seconds)
+    )
 
 
 def in_vain(site, log, workloads):

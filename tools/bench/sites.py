@@ -29,9 +29,14 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 Verdicts = Mapping[str, Verdict]
 NEWER_OPTIONS = ("share_half_life_days", "idle_seconds", "min_machines_running")
 """A commit that lacks one of these is not judged on the sites that set it."""
+NEWER_KEYS = (
+    *("guest_boot_seconds", "cold_cache_seconds", "benchmark_seconds", "ask_again_seconds"),
+    *("copying_part", "spinning_part", "measures_cpu"),
+)
+"""The same for the keys of scenarios."""
 COLUMNS = (
     *("idle", "kept", "full", "shares", "apart", "probes", "wasted"),
-    *("unused", "wait", "central", "longest", "starved", "jobless", "vain", "useless", "machines"),
+    *("unused", "wait", "central", "delay", "longest", "starved", "jobless", "vain", "useless", "machines"),
 )
 """Figures of a verdict."""
 WIDTH = 9
@@ -118,7 +123,9 @@ def judge_commit(commit: str, names: Sequence[str], seed: int) -> Verdicts:
 
 def _can_simulate(tree: Path, site: JudgedSite) -> bool:
     options = (tree / "vacnet/config/model.py").read_text(encoding="utf-8")
-    return all(option in options for option in NEWER_OPTIONS if option in site.scenario)
+    keys = (tree / "vacnet/simulate/scenario.py").read_text(encoding="utf-8")
+    has_options = all(option in options for option in NEWER_OPTIONS if option in site.scenario)
+    return has_options and all(key in keys for key in NEWER_KEYS if key in site.scenario)
 
 
 def compare(commit: str, names: Sequence[str], seed: int) -> None:

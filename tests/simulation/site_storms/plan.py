@@ -20,6 +20,7 @@ from vacnet.config.toml import SourceFile
 from vacnet.decide.placement import GB
 from vacnet.simulate.scenario import read_site
 from vacnet.simulate.site import Payload
+from vacnet.simulate.start_up import SPREAD
 
 HOUR, DAY = 3600, 86400
 DATAGRAM_HOSTS_MAX = 4
@@ -28,6 +29,12 @@ JOBS_MAX = 150
 DEPLOYS_PART, RIVALS_PART, REPORTS_PART, FLAWS_PART = 0.5, 0.4, 0.5, 0.6
 EXTRAS_PART = 0.2
 """So many storms have shared GPUs, so many epilogs, and so many hosts in reserve."""
+PILOTS_PART = 0.3
+TRAPS_PART = 0.3
+PILOT = "pilot"
+PROOF_OPTIONS = ("proof", "find_work_seconds", "heartbeat_file")
+SPEED_MIN = 0.5
+"""Of hosts with the least `weight`."""
 STOP_ALL_WORK = {
     Kind.NOT_MADE, Kind.TARGET_REMOVED, Kind.HOLD, Kind.HOLD_HERE, Kind.DRAIN, Kind.UNHEALTHY,
     Kind.HOST_TROUBLE, Kind.KILL, Kind.POWER_CUT,
@@ -69,6 +76,8 @@ class PlannedTarget(msgspec.Struct, frozen=True):
     """When how many jobs come during the storm."""
     hosts: tuple[int, ...]
     """Those whose settings have it."""
+    spins: bool = False
+    """Whether its machines keep a processor busy when they hang before a job."""
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,9 +93,11 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """If not, factories read each other's rows directly, which makes days affordable."""
     has_rivals: bool = False
     """Whether all queues get a backlog at the end."""
+    clouds: tuple[int, ...] = ()
+    """The hosts that do not measure CPU time."""
 
 
-def draw(seed, pace=None):
+def draw(seed, pace=None, *, may_have_pilot=True):
     """Return the plan of a seed."""
     rng = Random(f"site storm {seed}")
     pace = pace or rng.choice((MINUTES, MINUTES, DAYS))
@@ -115,7 +126,7 @@ def draw(seed, pace=None):
     rivals = _rivals(extras, hosts, seconds) if pace is MINUTES else {}
     _let_workers_report(extras, (targets | rivals).values() if pace is MINUTES else ())
     faults += _deploy_flaws(extras, targets, seconds) if pace is MINUTES else ()
-    return Plan(
+    plan = Plan(
         seed=seed,
         seconds=seconds,
         hosts=hosts,
@@ -124,6 +135,8 @@ def draw(seed, pace=None):
         faults=tuple(sorted(faults, key=lambda fault: fault.at)),
         has_datagrams=pace is not DAYS and len(hosts) <= DATAGRAM_HOSTS_MAX and rng.random() < 1 / 3,
     )
+    has_pilot = may_have_pilot and pace in (MINUTES, DAYS) and extras.random() < PILOTS_PART
+    return _with_pilot(extras, pace, plan) if has_pilot else plan
 
 
 def definition(name, options):
@@ -153,7 +166,7 @@ def _host(rng):
     rare = {
         "disk_bytes": processors * 10 * GB,
         "gpus": rng.choice((1, 4)),
-        "weight": rng.choice((0.5, 3.0)),
+        "weight": rng.choice((SPEED_MIN, 3.0)),
         "processors_per_superslot": min(processors, 4),
         "starting_max": rng.choice((1, 4)),
         "overload_per_processor": 2.0,
@@ -237,6 +250,44 @@ def _rival(rng, hosts, seconds):
     return PlannedTarget(options, payload, tuple(arrivals), offered)
 
 
+def _with_pilot(rng, pace, plan):
+    """Return the plan with a further target, faults of that target, and perhaps hosts in a cloud."""
+    pilot = _pilot(rng, pace, plan.hosts, plan.seconds)
+    kinds = rng.sample(list(Kind), rng.randint(0, 4)) + [Kind.HANGS_BEFORE_JOB] * pilot.spins
+    faults = [_fault(rng, pace, kind, len(plan.hosts), {PILOT: pilot}, plan.seconds) for kind in kinds]
+    return replace(
+        plan,
+        targets=plan.targets | {PILOT: pilot},
+        faults=tuple(sorted((*plan.faults, *faults), key=lambda fault: fault.at)),
+        clouds=_some_hosts(rng, len(plan.hosts)) if rng.random() < TRAPS_PART else (),
+    )
+
+
+def _pilot(rng, pace, hosts, seconds):
+    """Draw a target that has no count and writes no file, so that evidence decides. It has some traps."""
+    plain = _target(rng, pace, hosts, seconds)
+    boot, life = plain.payload.boot_seconds[0], plain.payload.work_seconds
+    traps = {
+        "guest_boot_seconds": between(rng, *pace.boot),
+        "cold_cache_seconds": between(rng, *pace.boot),
+        "benchmark_seconds": between(rng, *pace.boot),
+        "copying_part": rng.choice((0.5, 1)),
+    }
+    payload = replace(plain.payload, job_started_seconds=None, jobs_per_processor=0)
+    payload = replace(payload, **_some(rng, TRAPS_PART, traps))
+    if rng.random() < TRAPS_PART:
+        payload = replace(payload, empty_seconds=8 * (boot + 5), ask_again_seconds=boot + 5)
+    options = _options_without_count(rng, pace, math.ceil(longest_boot(payload)), life)
+    options = {key: value for key, value in options.items() if key not in PROOF_OPTIONS}
+    return replace(plain, options=options, payload=payload, spins=rng.random() < TRAPS_PART)
+
+
+def longest_boot(payload):
+    """Return how many seconds it can take until a machine asks for a job."""
+    busy = (payload.guest_boot_seconds + payload.benchmark_seconds) / SPEED_MIN
+    return payload.boot_seconds[1] + (1 + SPREAD) * (busy + payload.cold_cache_seconds)
+
+
 def _program(rng, options):
     """Draw what long-running workers run, which decides whether machines of an edit count as such."""
     # No number is drawn for this, so that each seed keeps its storm.
@@ -270,6 +321,11 @@ def _target(rng, pace, hosts, seconds):
 
 def _options(rng, pace, boot, life):
     """Draw options that suit a worker with these times."""
+    options = _options_without_count(rng, pace, boot, life)
+    return _with_count(rng, pace, options) if rng.random() < 0.8 else options
+
+
+def _options_without_count(rng, pace, boot, life):
     size, backoff, patience = rng.choice((1, 1, 1, 2, 4, 8)), between(rng, *pace.backoff), 3 * boot + 20
     wallclock = max(HOUR, 2 * life) * rng.choice((1, 8))
     options = {
@@ -305,7 +361,7 @@ def _options(rng, pace, boot, life):
         options |= {"proof": "job_started"} | _some(rng, 0.25, {"find_work_seconds": patience})
     elif rng.random() < 0.15:
         options |= {"proof": "heartbeat", "heartbeat_file": "heartbeat"}
-    return _with_count(rng, pace, options) if rng.random() < 0.8 else options
+    return options
 
 
 def _with_count(rng, pace, options):

@@ -13,7 +13,7 @@ from msgspec.structs import astuple
 
 from tests.simulation.judge import needs_of
 from tests.simulation.site_storms.checks import require
-from tests.simulation.site_storms.plan import HOUR
+from tests.simulation.site_storms.plan import HOUR, longest_boot
 from tests.simulation.site_storms.storm import Storm
 from vacnet.agent.long_running.load import PATIENCE_MAX, RECENT_PART
 from vacnet.decide.host_failures import NOT_SUSPECTED
@@ -52,7 +52,7 @@ def _compare(storm, fresh, target, jobs, *, hangs):
     usual = _wait(fresh, name, jobs, hangs, WAIT_SECONDS_MAX + 1)
     require(usual <= WAIT_SECONDS_MAX, "jobs wait on a fresh site", load)
     limit = usual + _chance_seconds(storm, target, usual) + _trial_seconds(storm, target)
-    limit += hangs * HANG_BOOTS * storm.workloads[name].payload.boot_seconds[1]
+    limit += hangs * HANG_BOOTS * longest_boot(storm.workloads[name].payload)
     wait = _wait(storm, name, jobs, hangs, 2 * limit + HOUR)
     require(wait <= limit, "no recovery", f"{load}: {wait:.0f} s, fresh {usual:.0f} s, limit {limit:.0f} s")
 
@@ -171,7 +171,7 @@ def _costly_back_off_ends(site, since):
 def _look_seconds(site, name):
     """Return the life of a machine that finds no work."""
     payload = site.workloads[name].payload
-    return payload.boot_seconds[1] + payload.empty_seconds
+    return longest_boot(payload) + payload.empty_seconds
 
 
 def _chance_seconds(site, target, usual):
@@ -189,4 +189,4 @@ def _trial_seconds(site, target):
     if not any(node.disk.suspicions.get(target.name, NOT_SUSPECTED).count for node in site.nodes.values()):
         return 0
     payload = site.workloads[target.name].payload
-    return payload.boot_seconds[1] + (payload.job_started_seconds or target.fizzle_seconds)
+    return longest_boot(payload) + (payload.job_started_seconds or target.fizzle_seconds)

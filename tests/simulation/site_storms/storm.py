@@ -67,6 +67,8 @@ class Storm:
             network=self.network,
             rng=Random(self.rng.random()),
             watch=self._see,
+            speed=min(1.0, self.plan.hosts[number].get("weight", 1.0)),
+            measures_cpu=number not in self.plan.clouds,
             make=Agent if self.plan.has_datagrams else DirectAgent,
             base=self.rng.uniform(0, BASE_SECONDS_MAX) * self.plan.has_datagrams,
         )

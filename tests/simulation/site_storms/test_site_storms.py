@@ -10,7 +10,7 @@ import pytest
 
 import vacnet
 from tests.simulation.site_storms.faults import Flaw, Kind, facts_of
-from tests.simulation.site_storms.plan import draw
+from tests.simulation.site_storms.plan import PILOT, draw
 from tests.simulation.site_storms.run import COMMAND, failure_of
 from tests.simulation.site_storms.storm import Storm
 from vacnet.agent.events import AgentSettings
@@ -20,6 +20,7 @@ from vacnet.config.values import declared_in
 
 QUICK = (117, 5902, 8053)
 WITH_GOSSIP = 339
+TRAPS = ("guest_boot_seconds", "cold_cache_seconds", "benchmark_seconds", "copying_part", "ask_again_seconds")
 SOURCE = Path(vacnet.__file__).parent
 ONLY_FOR_GOSSIP = {
     "space",
@@ -55,7 +56,7 @@ def test_workers_do_not_flap_beside_machines_for_one_job_each():
 
 @pytest.mark.slow
 def test_a_rollout_keeps_its_floor_while_another_target_takes_room_back():
-    assert failure_of(draw(783281255)) == ""
+    assert failure_of(draw(783281255, may_have_pilot=False)) == ""
 
 
 @pytest.mark.slow
@@ -76,6 +77,14 @@ def test_those_storms_have_every_kind_of_fault_on_sites_where_it_matters():
 def test_versions_with_every_flaw_are_drawn():
     details = [fault.detail for seed in range(100) for fault in draw(seed).faults]
     assert {one for one in details if isinstance(one, Flaw)} == set(Flaw)
+
+
+def test_pilots_with_every_trap_are_drawn():
+    plans = [plan for plan in map(draw, range(100)) if PILOT in plan.targets]
+    pilots = [plan.targets[PILOT] for plan in plans]
+    assert [trap for trap in TRAPS if not any(getattr(one.payload, trap) for one in pilots)] == []
+    assert any(one.spins for one in pilots)
+    assert any(plan.clouds for plan in plans)
 
 
 def attributes(tree):

@@ -78,6 +78,8 @@ class StormWorkload(Workload):
                 uuid = next(uuid for uuid, one in node.workers.items() if one is worker)
                 if kind is Kind.HANGS_AFTER_JOB and worker.stays and worker.jobs_done % 2:
                     self.clock.after(30, node.tell, WorkerChecked(uuid, is_healthy=False))
+                if kind is Kind.HANGS_BEFORE_JOB and self.storm.plan.targets[self.target.name].spins:
+                    self._add_load(worker, 1.0)
                 self.clock.at(
                     fault.until if kind is hangs else self.clock.now + 2, node.end, uuid, fault.detail
                 )
