@@ -44,12 +44,16 @@ DAYS = {
 }
 """The jobs of each kind of day. At a cold start, they wait before any machine has ended."""
 BURSTS = ("bursts",)
+NO_WORK = ("no-work",)
+MANY_HOSTS = "factories.first.count = 11\nfactories.second.count = 1\n"
+"""Most of these have had no probe for hours."""
 WITH_WORK = ("bursts", "cold-start")
 PATIENT = "payloads.pilot.empty_seconds = 2400\npayloads.pilot.ask_again_seconds = 60\n"
 TRAPS = {
     "benchmark": ("payloads.pilot.benchmark_seconds = 60", DAYS),
     "long-benchmark": ("payloads.pilot.benchmark_seconds = 300", DAYS),
     "cold-cache": ("payloads.pilot.cold_cache_seconds = 300", DAYS),
+    "many-cold-caches": (MANY_HOSTS + "payloads.pilot.cold_cache_seconds = 300", NO_WORK),
     "guest": ("payloads.pilot.guest_boot_seconds = 240", DAYS),
     "copying": ("payloads.pilot.copying_part = 1", WITH_WORK),
     "some-copying": ("payloads.pilot.copying_part = 0.5", BURSTS),
@@ -58,6 +62,7 @@ TRAPS = {
     "uneven-lives": ("payloads.pilot.boot_seconds = [10, 270]", ("bursts", "no-work")),
     "spinning": ("payloads.pilot.spinning_part = 0.02", BURSTS),
     "slow-hosts": (SLOW_HOSTS + "payloads.pilot.benchmark_seconds = 60", DAYS),
+    "one-slow-host": (MANY_HOSTS + SLOW_HOSTS + "payloads.pilot.benchmark_seconds = 60", NO_WORK),
     "cloud": ("factories.first.measures_cpu = false\nfactories.second.measures_cpu = false", WITH_WORK),
     "half-cloud": ("factories.second = { measures_cpu = false, extra_boot_seconds = 180 }", DAYS),
 }
