@@ -21,7 +21,7 @@ from vacnet.decide.resources import Resource
 HOST_IS_FULL = frozenset({Rule.FIT_NONE, Rule.ROOM_AWAITED, Rule.ROOM_FILLING, Rule.ROOM_KEPT})
 PROBE_REASONS = {
     ProbeDelay.BACK_OFF: "when its back-off ends",
-    ProbeDelay.LEAST_WAIT: "because machines are asked to leave for its probes at most once a minute",
+    ProbeDelay.LEAST_WAIT: "because probes that take room must be a minute apart",
     ProbeDelay.COST: f"because more frequent probes could cost over 1/{1 / PROBES_PART:g} of the space",
 }
 

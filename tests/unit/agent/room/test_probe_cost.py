@@ -66,6 +66,12 @@ def test_the_cost_is_in_the_resource_that_the_probe_lacks():
     assert wait_of(host) == 16 * 40 / 2
 
 
+def test_of_several_resources_that_the_probe_lacks_the_scarcest_counts():
+    host = full(workers("video", gpus=1), pilots("grid", gpus=1), machines=2, gpus=2)
+    host.add(pilots("other"), 6)
+    assert wait_of(host) == 16 * 40 / 2
+
+
 def test_the_slowest_target_that_could_be_asked_counts():
     host = full(machines=7)
     host.add(workers("model", fizzle_seconds=290), 1)
@@ -77,6 +83,13 @@ def test_a_pilot_that_leaves_is_taken_to_start_up_by_its_proof(proved_at, start_
     host = full(pilots("video", size=8, yield_seconds=60), machines=0)
     host.start("video", proved_at=proved_at)
     assert wait_of(host) == 16 * (10 + start_seconds)
+
+
+def test_the_quickest_proof_counts_because_pilots_may_wait_for_their_jobs():
+    host = full(pilots("video", size=4, yield_seconds=60), machines=0)
+    host.start("video", proved_at=NOW - HOUR + 50)
+    host.start("video", proved_at=NOW)
+    assert wait_of(host) == 16 * 60 / 2
 
 
 @pytest.mark.parametrize(
@@ -161,4 +174,6 @@ def test_a_probe_that_is_due_stays_so_when_its_cost_rises():
     ],
 )
 def test_a_target_with_a_sign_of_work_does_not_wait_for_the_cost(scene):
-    assert wait_of(full(**scene)) == math.inf
+    host = full(**scene)
+    host.review_probes()
+    assert not host["grid"].next_probe.is_wanted
