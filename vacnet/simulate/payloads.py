@@ -48,6 +48,8 @@ class Worker(msgspec.Struct, eq=False, kw_only=True):
     """Its `shutdowntime`, once it was asked to leave."""
     jobs: int = 0
     """How many it runs now."""
+    job_loads: list[float] = msgspec.field(default_factory=list)
+    """The processors that those jobs keep busy. The oldest load ends with the next job."""
     jobs_done: int = 0
     waits: bool = False
     """Whether it waits for its first job until it is stopped."""
@@ -255,17 +257,18 @@ class Workload:
 
     def _run_job(self, worker: Worker) -> None:
         self._count_job(worker, 1)
-        load = self._load_of_job(worker)
-        self._add_load(worker, load)
-        self._after(self.queue.take(self.clock.now), worker, lambda _: self._job_done(worker, load))
+        worker.job_loads.append(self._load_of_job(worker))
+        self._add_load(worker, worker.job_loads[-1])
+        self._after(self.queue.take(self.clock.now), worker, self._job_done)
 
     def _load_of_job(self, worker: Worker) -> float:
         if self._load_rng.random() < self.payload.copying_part:
             return self._load_rng.uniform(*COPYING_LOAD)
         return self._load_rng.uniform(*JOB_LOAD) * worker.processors / self.payload.slots(worker.processors)
 
-    def _job_done(self, worker: Worker, load: float) -> None:
-        self._add_load(worker, -load)
+    def _job_done(self, worker: Worker) -> None:
+        self._add_load(worker, -sum(worker.job_loads[:1]))
+        del worker.job_loads[:1]
         self._count_job(worker, -1)
         worker.jobs_done += 1
         self._take_more(worker)
