@@ -12,8 +12,9 @@ from vacnet.decide.evidence import Comparison
 
 SECONDS_MIN = 0.1
 """The least that a row can tell from "unknown"."""
-WINDOWS_KEPT = 10
-"""Empty machines are remembered for so many windows, and so for as many probes, however long those take."""
+WINDOWS_KEPT = 50
+"""Empty machines are remembered for so many windows, and so for as many probes. A rare one, as on a slow
+host, costs about three more machines each time that it has been forgotten."""
 
 
 class EmptyMachines(msgspec.Struct, frozen=True):
