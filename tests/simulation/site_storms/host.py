@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from tests.simulation.judge import Needs
 from tests.simulation.releases import rule_version
 from tests.simulation.site_storms.faults import Flaw, Kind
+from tests.simulation.site_storms.plan import epilog_seconds
 from tests.simulation.world import FaultyNode
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
@@ -94,9 +95,9 @@ class StormNode(FaultyNode, kw_only=True):
 
     def _change(self, uuid, event, **changes):
         machine = self.machines.get(uuid)
-        if isinstance(event, events.MachineEnded) and (command := machine.definition.epilog_command):
+        if isinstance(event, events.MachineEnded) and machine.definition.epilog_command:
             event, self.in_epilog[uuid] = replace(event, has_epilog=True), machine
-            self.clock.after(float(command.removeprefix("/bin/sleep ")), self._end_epilog, uuid)
+            self.clock.after(epilog_seconds(machine.definition), self._end_epilog, uuid)
         super()._change(uuid, event, **changes)
 
     def _end_epilog(self, uuid):

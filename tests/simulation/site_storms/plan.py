@@ -282,6 +282,10 @@ def _pilot(rng, pace, hosts, seconds):
     return replace(plain, options=options, payload=payload, spins=rng.random() < TRAPS_PART)
 
 
+def epilog_seconds(target):
+    return float(target.epilog_command.removeprefix("/bin/sleep ") or 0)
+
+
 def longest_boot(payload):
     """Return how many seconds it can take until a machine asks for a job."""
     busy = (payload.guest_boot_seconds + payload.benchmark_seconds) / SPEED_MIN

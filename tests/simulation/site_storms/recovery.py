@@ -13,7 +13,7 @@ from msgspec.structs import astuple
 
 from tests.simulation.judge import needs_of
 from tests.simulation.site_storms.checks import require
-from tests.simulation.site_storms.plan import HOUR, longest_boot
+from tests.simulation.site_storms.plan import HOUR, epilog_seconds, longest_boot
 from tests.simulation.site_storms.storm import Storm
 from vacnet.agent.long_running.load import PATIENCE_MAX, RECENT_PART
 from vacnet.decide.host_failures import NOT_SUSPECTED
@@ -180,7 +180,7 @@ def _chance_seconds(site, target, usual):
     Jobs may just miss a question to the queue or a probe, and machines that only look may be in the way.
     """
     phase = 2 * target.work_seconds if target.has_count else target.backoff_max_seconds
-    in_the_way = max(_look_seconds(site, name) for name in site.targets)
+    in_the_way = max(_look_seconds(site, name) + epilog_seconds(one) for name, one in site.targets.items())
     return phase + in_the_way + CHANCE_PART * usual + CHANCE_SECONDS
 
 
