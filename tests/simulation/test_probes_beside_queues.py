@@ -6,6 +6,8 @@ import pytest
 
 from tests.simulation.competing_site import NO_JOBS, PILOTS, WORKERS, CompetingSite, backlog, jobs
 from tests.simulation.test_shortage_shown import shown
+from vacnet.decide.placement import PATIENCE_SECONDS_MAX
+from vacnet.decide.time_slices import WAIT_SECONDS
 from vacnet.view.why import why_of
 
 pytestmark = pytest.mark.medium
@@ -49,10 +51,17 @@ def test_probes_that_fail_on_one_host_after_the_other_come_at_most_once_a_minute
 
 
 def test_one_host_makes_room_for_a_large_probe_and_does_not_do_so_again_soon():
-    shop = (SELDOM_POLLED, backlog(seconds=600))
+    shop = (PILOTS + "yield_seconds = 900\n", backlog(seconds=600, more="stays = true"))
     site = CompetingSite(2, 4, shop=shop, grid=(LARGE, NO_JOBS)).until(2400)
     assert len(starts(site, "grid", since=60)) == 1
     assert len(site.requests()) == 4
+
+
+def test_a_costly_probe_still_gets_its_turn_from_long_running_workers():
+    patient = (PILOTS, f"{NO_JOBS}\nboot_seconds = 1200")
+    site = CompetingSite(1, 4, shop=(SELDOM_POLLED, backlog(seconds=30)), grid=patient).until(5 * 3600)
+    waits = [later.began - earlier.ended for earlier, later in pairwise(site.machines("grid", 0))]
+    assert max(waits) < PATIENCE_SECONDS_MAX + WAIT_SECONDS + 2 * MARGIN_SECONDS
 
 
 @pytest.mark.parametrize(

@@ -55,13 +55,16 @@ class Shortages(msgspec.Struct, frozen=True, dict=True):
         standing = self._standings.of(shared)[target.name]
         is_urgent = target.starvation.is_starved or target.demand.for_minimum > 0
         can_leave = any(one.can_leave for one in holders)
+        turn_in = self._turn_in(target) if can_leave else None
         probe_in = self._probe_in(target) if can_leave and _lacks_machine(standing) else None
+        if turn_in is not None and probe_in is not None:  # whichever comes first
+            turn_in, probe_in = (None, probe_in) if probe_in < turn_in else (turn_in, None)
         return Shortage(
             resource=resource.value,
             holders=tuple(holders),
             machines_due=round(standing.machines_due, 2) if resource is shared else None,
             has_share=standing.has > 0 and standing.machines_short <= 0 and not is_urgent,
-            turn_in=self._turn_in(target) if can_leave else None,
+            turn_in=turn_in,
             probe_in=probe_in,
             probe_reason="" if probe_in is None else PROBE_REASONS[target.next_probe.delay],
         )

@@ -83,8 +83,6 @@ class Givers(msgspec.Struct, frozen=True, dict=True):
         """Whether it has no machine, and gets a turn if need be. Pilots get one only from workers."""
         if not (self.taker.starvation.is_starved and self.rules.shares_resources):
             return False
-        if self.taker.next_probe.is_early:
-            return False
         has_workers = any(one.has_long_running for one in self.check.capacity.occupants())
         return self.taker.may_have_work and (self.taker.demand.is_known or has_workers)
 

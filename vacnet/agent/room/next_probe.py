@@ -41,7 +41,7 @@ class NextProbe(msgspec.Struct):
 
     @property
     def is_early(self) -> bool:
-        """Whether no working machine leaves for it yet."""
+        """Whether it is not due yet, so that a working machine leaves for it only as a turn."""
         return self.is_wanted and not self.is_due
 
     def follow(self, status: TargetStatus, awaited_here: int, now: float) -> None:

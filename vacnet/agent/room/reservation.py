@@ -112,20 +112,13 @@ class KeepRoom(msgspec.Struct, frozen=True, dict=True):
         """Return for how many machines its turn, the minimums and its share of other resources allow room."""
         if self.now < target.starvation.rest_until or not fits_beside_minimums(target, self.capacity):
             return 0
-        if stays_back(target, self.capacity, self._standings, self.now) or self._is_too_early(target):
+        if stays_back(target, self.capacity, self._standings, self.now):
             return 0
         resource = self._standings.scarcest(target, self.capacity.free(self.now, except_target=target.name))
         if resource is Resource.PROCESSORS:
             return NO_CAP
         standing = self._standings.of(resource)[target.name]
         return max(math.ceil(-standing.surplus / standing.size - ROUNDING), int(standing.has <= ROUNDING))
-
-    def _is_too_early(self, target: ScheduledTarget) -> bool:
-        """Return whether its probe needs the room of long-running workers, which do not leave for it yet."""
-        if not target.next_probe.is_early:
-            return False
-        workers = (one for one in self.capacity.machines() if one.target.is_long_running)
-        return not placement.fits(target.definition, placement.without(self.capacity.whole(), workers))
 
     def _keeps_place(self, target: ScheduledTarget) -> bool:
         """Return whether a target keeps the room for its probe through back-offs, if that is small enough."""

@@ -150,12 +150,6 @@ def test_a_probe_counts_as_a_waiting_job_once_it_is_due(seconds, machines):
     assert more_machines(host["grid"]) == machines
 
 
-def test_a_probe_takes_no_turn_before_it_is_due():
-    host = full()
-    host.review_probes()
-    assert not host.givers("grid").takes_turns
-
-
 def test_a_probe_that_is_due_stays_so_when_its_cost_rises():
     host = full()
     host.review_probes()

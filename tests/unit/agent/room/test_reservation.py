@@ -144,17 +144,6 @@ def test_no_room_is_kept_that_a_minimum_would_have_to_free(minimum, machines):
     assert allowed(full(small=workers("small", min_machines_running=minimum))) == machines
 
 
-@pytest.mark.parametrize(
-    ("small", "seconds", "machines"), [(workers, 0, 0), (workers, MINUTE, 1), (batch, 0, 1)]
-)
-def test_no_room_is_kept_for_a_probe_that_is_not_due_and_needs_that_of_workers(small, seconds, machines):
-    host = full(small=small("small"), window=probing(1))
-    host.review_probes()
-    host.wait(seconds)
-    host.review_probes()
-    assert allowed(host) == machines
-
-
 def test_no_room_is_kept_for_workers_that_stay_back():
     host = full(workers("large", size=4), 1, batch("small"))
     assert allowed(host) == 1
