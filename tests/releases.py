@@ -39,8 +39,13 @@ def export(commit: str, directory: Path, *paths: str) -> None:
     unpack(archive, directory)
 
 
-def start_from(commit: str, member: Member, directory: Path) -> None:
-    """Start a factory with the code of a commit, which is put below `directory`, and today's libraries."""
+def command_of(commit: str, directory: Path) -> tuple[str, ...]:
+    """Return `COMMAND` with the code of a commit, which is put below `directory`, and today's libraries."""
     export(commit, directory / commit, "vacnet")
     # Without -P, Python would find today's code first, in the working directory.
-    member.start((sys.executable, "-P", *COMMAND[1:]), {"PYTHONPATH": str(directory / commit)})
+    return ("env", f"PYTHONPATH={directory / commit}", sys.executable, "-P", *COMMAND[1:])
+
+
+def start_from(commit: str, member: Member, directory: Path) -> None:
+    """Start a factory with the code of a commit."""
+    member.start(command_of(commit, directory))

@@ -28,6 +28,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "competing": ("redis", "workers", "bwrap"),
     "workers": ("redis", "slurm", "htcondor", "workers"),
     "ci-runners": ("gitea", "bwrap"),
+    "pilots": ("pilots", "bwrap"),
     "push": ("sshd", "ansible"),
     "rollout": ("redis", "workers", "sshd", "docker", "nomad"),
     "project": (),

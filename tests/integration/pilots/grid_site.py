@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -28,6 +29,7 @@ CONTAINERS = [
 ]
 MACHINE_SECONDS = 300
 """How much longer than usual to wait for a pilot. PanDA's sleeps for up to three minutes at a time."""
+PANDA_JOB_RUNS = "payload execution command"
 _FEWER_DIRAC_COMMANDS = (
     "--commands CheckWorkerNode,InstallDIRAC,ConfigureBasics,ConfigureSite,LaunchAgent "
     "-o /LocalSite/CPUTimeLeft=400000"
@@ -103,9 +105,9 @@ class GridSite(Site):
             files.mkdir(exist_ok=True)
             authority.issue("pilot", files / "x509cert.pem", files / "x509key.pem")
 
-    def panda_example(self) -> Example:
+    def panda_example(self, factory: int = 1) -> Example:
         """Install the example with this site's addresses. The pilot asks for a job only once."""
-        example = self._install("panda")
+        example = self._install("panda", factory)
         example.replace("panda.example.org", f"{ADDRESS}:{self.panda.port}")
         if _has_option(pilots.panda_pilot(), "--baseurls"):
             example.add_options("--getjobfailures 1")
@@ -128,8 +130,8 @@ class GridSite(Site):
             example.add_options(_FEWER_DIRAC_COMMANDS)
         return example
 
-    def _install(self, name: str) -> Example:
-        config = self.factories[0].config
+    def _install(self, name: str, factory: int = 1) -> Example:
+        config = self.space.member(factory).config
         command = [*VACNET, "config", "example", f"pilot/{name}", "--config", config]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
         return Example(self, config / f"conf.d/pilot-{name}.toml")
@@ -146,9 +148,9 @@ class GridSite(Site):
             )
         return "docker://worker:9"
 
-    def run(self) -> None:
+    def run(self, command: Sequence[str] = COMMAND) -> None:
         for factory in self.factories:
-            factory.start(self.host.inside(COMMAND))
+            factory.start(self.host.inside(command))
         self.space.wait_whole()
 
     def wait_for_output(self, text: str) -> None:
@@ -194,6 +196,16 @@ class Example:
 
     def add(self, line: str) -> None:
         self.replace("\nproof = ", f"\n{line}\nproof = ")
+
+    def remove(self, *options: str) -> None:
+        for option in options:
+            self.replace(f"\n{option} = ", f"\n# {option} = ")
+
+    def edit_wrapper(self, old: str, new: str) -> None:
+        wrapper = Path(re.search('user_data = "(.*)"', self.path.read_text())[1])
+        text = wrapper.read_text()
+        assert old in text
+        wrapper.write_text(text.replace(old, new))
 
     @property
     def command(self) -> str:

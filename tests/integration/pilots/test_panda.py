@@ -4,10 +4,9 @@ import pytest
 
 from tests.engines import pilots
 from tests.integration.pilots.experiment import Authority
-from tests.integration.pilots.grid_site import CONTAINERS
+from tests.integration.pilots.grid_site import CONTAINERS, PANDA_JOB_RUNS
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("pilots"), pytest.mark.engine("bwrap")]
-JOB_RUNS = "payload execution command"
 
 
 def _use_only_a_token(example, token):
@@ -106,7 +105,7 @@ def test_a_job_that_fits_before_a_drains_deadline_is_done(site):
     site.panda_example()
     site.panda.submit("sleep 80")
     site.run()
-    site.wait_for_output(JOB_RUNS)
+    site.wait_for_output(PANDA_JOB_RUNS)
     site.drain(540)
     assert site.first_ended().message[:3] == "200"
     assert site.panda.reports == [(1, "finished")]
@@ -116,7 +115,7 @@ def test_a_job_that_a_drains_deadline_cuts_off_is_reported_to_the_server(site):
     site.panda_example()
     site.panda.submit("sleep 3000")
     site.run()
-    site.wait_for_output(JOB_RUNS)
+    site.wait_for_output(PANDA_JOB_RUNS)
     site.drain(290)
     assert site.first_ended().outcome == "neutral"
     assert site.panda.reports[:1] == [(1, "failed")]
