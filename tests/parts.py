@@ -34,7 +34,12 @@ PARTS = (
     Part(
         "guests",
         1,
-        integration("guest", "libvirt/test_vm_ci_runner.py", "libvirt/test_vm_cloud_init.py"),
+        integration(
+            "guest",
+            "libvirt/test_vm_ci_runner.py",
+            "libvirt/test_vm_cloud_init.py",
+            "libvirt/test_vm_pilot.py",
+        ),
         is_heavy=True,
     ),
     Part("openstack", 1, integration("openstack"), is_heavy=True),
