@@ -6,8 +6,11 @@ import pytest
 
 from tests.simulation.competing_site import NO_JOBS, PILOTS, WORKERS, CompetingSite, backlog, jobs
 from tests.simulation.test_shortage_shown import shown
+from vacnet.console.targets import now_cell
 from vacnet.decide.placement import PATIENCE_SECONDS_MAX
 from vacnet.decide.time_slices import WAIT_SECONDS
+from vacnet.quantities import duration
+from vacnet.view.space import view_of
 from vacnet.view.why import why_of
 
 pytestmark = pytest.mark.medium
@@ -76,3 +79,12 @@ def test_why_says_when_a_worker_is_asked_to_leave_for_the_next_probe(at, options
     due_at = at + why_of(site.nodes[0].agent, "grid", at).shortage.probe_in
     assert "next probe" in head
     assert site.until(due_at + 5).requests(since=at) == [pytest.approx(due_at + 2, abs=2)]
+
+
+@pytest.mark.parametrize(("at", "boot"), [(30, 3), (420, 40)], ids=["after the back-off", "during it"])
+def test_targets_gives_the_time_of_a_probe_that_is_due_later_than_the_back_off_ends(at, boot):
+    site = CompetingSite(1, 4, shop=(WORKERS, backlog(seconds=5, boot=boot)), grid=(PILOTS, NO_JOBS))
+    agent = site.until(at).nodes[0].agent
+    (grid,) = (one for one in view_of(agent, at).targets if one.name == "grid")
+    probe_in = why_of(agent, "grid", at).shortage.probe_in
+    assert now_cell(grid).text.endswith(f" {duration(probe_in)}")

@@ -160,6 +160,9 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     shortage: Shortage | None = None
     """What this host lacks, if the target needs a machine for its counted jobs or its minimum, and no host
     has room. Otherwise null, and with `--peer`."""
+    probe_in: float | None = None
+    """The seconds until this host makes room for the target's next probe, if no host has any. Otherwise null,
+    and with `--peer`."""
     jobs: JobRates | None = None
     """How its jobs are getting on. Null if neither its workers nor its queue tell."""
     jobs_running: int | None = None

@@ -214,13 +214,7 @@ def now_cell(target: TargetState) -> Cell:
     if (why := hindrance(target)) == UNTAKEN:
         return cell(why, Tone.BAD)
     if why:
-        endings: dict[str, str] = {
-            WindowState.BACK_OFF: f", next try in {duration(target.back_off_left_seconds)}",
-            WindowState.PROBING: ", trying again",
-        }
-        return Cell(
-            (Span(why, Tone.STRONG if why == NO_WORK else Tone.BAD), Span(endings.get(target.state, "")))
-        )
+        return Cell((Span(why, Tone.STRONG if why == NO_WORK else Tone.BAD), Span(_next_try(target))))
     if lack := _lack(target):
         return lack
     text = _state_in_words(target)
@@ -232,6 +226,14 @@ def now_cell(target: TargetState) -> Cell:
     if target.rollout and target.rollout.outdated:
         text = f"{text}, {target.rollout.outdated} outdated"
     return cell(f"{text}, held here" if target.held_here else text)
+
+
+def _next_try(target: TargetState) -> str:
+    if target.probe_in is not None:
+        return f", next try in {duration(target.probe_in)}"
+    if target.state == WindowState.BACK_OFF:
+        return f", next try in {duration(target.back_off_left_seconds)}"
+    return ", trying again" if target.state == WindowState.PROBING else ""
 
 
 def _state_in_words(target: TargetState) -> str:

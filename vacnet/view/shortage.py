@@ -56,7 +56,7 @@ class Shortages(msgspec.Struct, frozen=True, dict=True):
         is_urgent = target.starvation.is_starved or target.demand.for_minimum > 0
         can_leave = any(one.can_leave for one in holders)
         turn_in = self._turn_in(target) if can_leave else None
-        probe_in = self._probe_in(target) if can_leave and _lacks_machine(standing) else None
+        probe_in = self._probe_due_in(target) if can_leave and _lacks_machine(standing) else None
         if turn_in is not None and probe_in is not None:  # whichever comes first
             turn_in, probe_in = (None, probe_in) if probe_in < turn_in else (turn_in, None)
         return Shortage(
@@ -73,6 +73,11 @@ class Shortages(msgspec.Struct, frozen=True, dict=True):
         """Return the same, but only if the target needs a machine and no other host has room either."""
         return self.of(target) if target.demand.wanted and not target.status.candidates else None
 
+    def probe_in(self, target: ScheduledTarget) -> float | None:
+        """Return the seconds until this host makes room for a target's probe, if no host has any."""
+        shortage = self.of(target) if target.next_probe.is_early and not target.status.candidates else None
+        return shortage.probe_in if shortage else None
+
     @cached_property
     def _standings(self) -> Standings:
         scheduler = self.scheduler
@@ -87,7 +92,7 @@ class Shortages(msgspec.Struct, frozen=True, dict=True):
         left = starvation.explained_until - self.now
         return left if takes_turns and left > 0 else None
 
-    def _probe_in(self, target: ScheduledTarget) -> float | None:
+    def _probe_due_in(self, target: ScheduledTarget) -> float | None:
         probe = target.next_probe
         return max(0.0, probe.due_at - self.now) if probe.is_early and probe.due_at < math.inf else None
 

@@ -266,6 +266,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             stays=definition.is_long_running,
             minimum=minimum_of(target),
             shortage=shortage,
+            probe_in=self._shortages.probe_in(target),
         )
 
     @cached_property
