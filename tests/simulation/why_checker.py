@@ -48,12 +48,17 @@ def too_many_wait(window, working):
     return window["machines_waiting"] > working / PROOFS_PER_NOWORK
 
 
-def seems_empty(window):
+def seems_empty(why):
+    window = why["window"]
+    live = [one for one in why["has"] if one["live"]]
+    hosts = sum(one["machines_waiting"] > 0 for one in live)
+    if hosts == 1 and any(one["proven"] and not one["machines_waiting"] for one in live):
+        return False
     return window["machines_waiting"] >= max(UNCONTRADICTED_MIN, window["unproven"] / 2)
 
 
 def allowance(window, growth):
-    if seems_empty(window):
+    if growth["seems_empty"]:
         return 0
     gained = 0 if too_many_wait(window, growth["proven"]) else window["gain"] * growth["proven"]
     return max(4, 0.05 * growth["processors"], gained)
@@ -143,7 +148,7 @@ def wrong(why):
     found += ["candidates"] if ([] if why["host_order"] else order(why)) != why["candidates"] else []
     if growth:
         allowed = allowance(window, growth)
-        found += ["seems_empty"] if seems_empty(window) != growth["seems_empty"] else []
+        found += ["seems_empty"] if seems_empty(why) != growth["seems_empty"] else []
         chance = (allowed - growth["unproven"]) / max(1, growth["candidates"])
         if (queue := why["queue"]) and queue["waiting"] is not None:
             allowed = queue["waiting"]

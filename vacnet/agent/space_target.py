@@ -507,7 +507,9 @@ def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[f
 
 def _only_here(status: TargetStatus, own: TargetRow) -> bool:
     """Return whether only this factory finds no work, while machines on other hosts have some."""
-    if status.state is not WindowState.OPEN and status.proofs + status.noworks >= status.available:
+    waits_only_here = status.one_host_waits and own.machines_waiting > 0  # so tickets are only withheld
+    are_all_answered = status.proofs + status.noworks >= status.available and not waits_only_here
+    if status.state is not WindowState.OPEN and are_all_answered:
         return False  # the answer of the last ticket counts, whoever has it, and so does the probe's
     others_work = status.proven_running > own.proven_running
     if status.demand.is_dealt:  # machines that took counted jobs need no proof to show it

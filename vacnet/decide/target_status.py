@@ -89,6 +89,8 @@ class Sums(NamedTuple):
     machines_silent: int = 0
     machines_waiting: int = 0
     proven_earlier: int = 0
+    hosts_waiting: int = 0
+    proven_beside_waiting: int = 0
 
 
 class QueueAnswer(NamedTuple):
@@ -229,7 +231,7 @@ class TargetTotals:
 def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
     unproven = successors = proven = running = starting = processors = awaited = starts = jobs = doubted = 0
-    waiting = proven_earlier = 0
+    proven_earlier = 0
     work = leaving = possible = 0.0
     counted: list[TargetReport] = []
     for report in reports:
@@ -240,7 +242,6 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         if report.live:
             proven += row.proven_running
             proven_earlier += row.proven_earlier
-            waiting += row.machines_waiting
             unproven += row.unproven
             successors += row.successors
             taken += row.processors_claimed
@@ -255,6 +256,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         if report.keeps_tickets and (row.proofs or row.noworks or row.uncontradicted):
             counted.append(report)
     silent = [report for report in reports if not report.live]
+    waiting = [report.row for report in reports if report.row.machines_waiting and report.live]
     counted = [report for report in counted if report.row.window.identity == identity]
     return Sums(
         proofs=sum(report.row.proofs for report in counted),
@@ -274,8 +276,10 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         jobs_unproven=jobs,
         jobs_doubted=doubted,
         machines_silent=sum([one.row.machines_running + one.row.machines_starting for one in silent]),
-        machines_waiting=waiting,
+        machines_waiting=sum(row.machines_waiting for row in waiting),
         proven_earlier=proven_earlier,
+        hosts_waiting=len(waiting),
+        proven_beside_waiting=sum(row.proven_running for row in waiting),
         **_sums_of_workers(reports),
     )
 
@@ -446,7 +450,15 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     empty_seconds: float = 0.0
     empty_cpu_seconds: float = 0.0
     """These four are explained in `TargetRow`."""
+    hosts_waiting: int = 0
+    proven_beside_waiting: int = 0
+    """The live factories that have machines that wait, and their part of `proven_running`."""
     demand: Demand = Demand()
+
+    @property
+    def one_host_waits(self) -> bool:
+        """Whether machines wait on a single host, while others have work. That host may be the cause."""
+        return self.hosts_waiting == 1 and self.proven_beside_waiting < self.proven_running
 
     @property
     def look_seconds(self) -> float:

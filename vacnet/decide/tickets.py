@@ -195,13 +195,14 @@ def choice_seconds(processors: int) -> float:
 
 
 def proven(status: TargetStatus) -> int:
-    """Return how many machines of this window have work. A successor has, until it proves otherwise."""
+    """Return how many machines of this window have work. A successor counts until it has a verdict."""
     return status.proven_running - status.proven_earlier + status.successors
 
 
 def seems_empty(status: TargetStatus) -> bool:
     """Return whether most of an open target's new machines only wait, so that no further one starts."""
-    return status.machines_waiting >= max(UNCONTRADICTED_MIN, status.unproven / 2)
+    most_wait = status.machines_waiting >= max(UNCONTRADICTED_MIN, status.unproven / 2)
+    return most_wait and not status.one_host_waits
 
 
 def looking(status: TargetStatus) -> int:

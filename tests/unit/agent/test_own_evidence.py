@@ -10,6 +10,7 @@ from tests.unit.agent.small_space import (
     QUEUE,
     TARGET,
     SmallSpace,
+    end_machine,
     make_local,
     make_machine,
     make_outcome,
@@ -233,11 +234,34 @@ def test_the_row_says_how_many_machines_with_work_are_from_earlier_windows(rule_
     assert space["t"].local.row(NOW).proven_earlier == earlier
 
 
-@pytest.mark.parametrize(("waiting", "starts"), [(1, 1), (2, 0)])
-def test_a_machine_gets_no_successor_while_most_new_ones_only_wait(waiting, starts):
+@pytest.mark.parametrize(
+    ("waiting", "starts"),
+    [
+        pytest.param((1, 0), 1, id="one machine waits"),
+        pytest.param((1, 1), 0, id="machines wait on two hosts"),
+        pytest.param((4, 0), 1, id="a host that may be broken"),
+    ],
+)
+def test_a_machine_gets_no_successor_while_most_new_ones_wait_on_several_hosts(waiting, starts):
     space = SmallSpace(window=OPEN)
-    space.add_factory("other", make_row(OPEN, **running(100), unproven=4, machines_waiting=waiting))
+    for name, machines in zip(("second", "third"), waiting, strict=True):
+        fields = {"unproven": machines, "machines_waiting": machines}
+        space.add_factory(name, make_row(OPEN, **running(50), **fields))
     space.add_machines("t", 7)
     space["t"].local.vacancies = [NOW + 100]
     space.run(5)
     assert len(space.started()) == starts
+
+
+@pytest.mark.parametrize(("waiting_elsewhere", "window_number"), [(0, 1), (1, 2)])
+def test_a_nowork_does_not_close_a_growing_target_whose_machines_wait_only_here(
+    waiting_elsewhere, window_number
+):
+    worked = {**running(2), "proofs": 2, "proof_started_at": NOW, "proof_at": NOW + 20, "tickets": 0b1100}
+    pilots = Pilots(other=EMPTY | worked | {"machines_waiting": waiting_elsewhere})
+    pilots.space.set_facts(holds={"t": "no more"})
+    pilots.use(0, 30)
+    end_machine(pilots.local, 300, ticket=1, at=pilots.now)
+    pilots.space["t"].space.mark_changed()
+    pilots.space.decide(pilots.now)
+    assert pilots.local.window.number == window_number
