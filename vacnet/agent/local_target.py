@@ -5,7 +5,8 @@ a restart.
 
 A machine proves that it found work by a file, by its own 2xx message, or by its age. A proof by age is
 revoked if the machine ends with message 300 before `REVOKE_FACTOR` times `fizzle_seconds`: it was only
-waiting for work. Evidence of work comes sooner than a proof, and counts only in the row.
+waiting for work. Evidence of work comes sooner than a proof. It counts as one in the row, and ends this
+host's pause for finding no work.
 """
 
 from __future__ import annotations
@@ -308,7 +309,9 @@ class LocalTarget(msgspec.Struct):
         return has_changed
 
     def _note_evidence(self, machine: OwnMachine, now: float) -> None:
-        """Record that a machine seems to work. That speaks against earlier noworks, but excuses no error."""
+        """Record a machine's first evidence. That speaks against earlier noworks, but excuses no error."""
+        if machine.has_had_evidence:
+            return
         self._note_work(machine, now)
         machine.has_had_evidence = True
         self.self_check.forget_noworks()

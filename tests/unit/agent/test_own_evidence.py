@@ -155,6 +155,12 @@ def test_evidence_ends_a_pause_of_this_host_for_finding_no_work():
     assert pilots.use(1, 40).local.back_off == LocalBackOff()
 
 
+def test_evidence_that_returns_after_an_idle_spell_ends_no_further_pause():
+    pilots = Pilots().use(1, 40).use(0, 20)
+    pilots.local.back_off = LocalBackOff(until=NOW + 500, no_work=True)
+    assert pilots.use(1, 20).local.back_off.until == NOW + 500
+
+
 def test_evidence_does_not_end_a_pause_after_errors():
     pilots = Pilots()
     pilots.local.back_off = LocalBackOff(until=NOW + 500)
