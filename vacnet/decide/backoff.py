@@ -52,7 +52,7 @@ class Scale(msgspec.Struct, frozen=True):
     empty_targets: int = 1
     """How many targets had no work when they were last probed, this one included."""
     weighs_evidence: bool = False
-    """As in `Rules`, and only for a target without a count."""
+    """As in `Rules`, and only for a target without a count, whatever its `proof`."""
 
 
 ANY_SCALE = Scale()
@@ -62,7 +62,7 @@ ANY_SCALE = Scale()
 FILL_SECONDS = 300.0
 """A target should fill an empty space in this time, or in two rounds of proofs if those take longer."""
 GENTLE_FILL_SECONDS = 900.0
-"""The same with evidence, which comes so soon that doubling is quick enough. Larger steps overshoot."""
+"""The same with `weighs_evidence`. Where work shows soon, doubling is enough, and larger steps overshoot."""
 ROUNDS_MIN = 2
 GAIN_MAX = 16
 """Limits the useless machines that a single proof can start."""

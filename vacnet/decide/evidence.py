@@ -41,7 +41,8 @@ class Comparison(msgspec.Struct, frozen=True):
     empty_cpu_seconds: float = 0.0
     """The longest life and the most CPU time of recent machines without work; 0 if that is not known."""
     waiting_age_seconds: float = math.inf
-    waiting_since: float = math.inf
+    """From this age on, an idle machine waits."""
+    earliest_start: float = math.inf
     """A machine that started earlier says nothing about the queue, because a later one has found work."""
 
     @property
@@ -57,7 +58,7 @@ class Comparison(msgspec.Struct, frozen=True):
 
     def shows_waiting(self, started_at: float, now: float) -> bool:
         """Return whether a machine that is idle now is evidence that the queue is empty."""
-        return self.waiting_since <= started_at <= now - self.waiting_age_seconds
+        return self.earliest_start <= started_at <= now - self.waiting_age_seconds
 
 
 def comparison_of(status: TargetStatus) -> Comparison:
@@ -69,5 +70,5 @@ def comparison_of(status: TargetStatus) -> Comparison:
         status.empty_seconds,
         status.empty_cpu_seconds,
         waiting_age_seconds=WAITING_PART * (status.proof_at - started_at),
-        waiting_since=started_at - ROUND_SECONDS,
+        earliest_start=started_at - ROUND_SECONDS,
     )
