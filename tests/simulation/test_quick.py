@@ -74,7 +74,8 @@ def test_sites_of_the_table_come_out_alike(name):
 
 
 def test_factories_that_start_together_do_not_each_probe():
-    found = simulated(SMALL, "factories.slow.count = 9\nhours = 0.05\ndefaults.fizzle_seconds = 600")
+    no_sign_of_work = "defaults.fizzle_seconds = 600\npayloads.a.copying_part = 1"
+    found = simulated(SMALL, "factories.slow.count = 9\nhours = 0.05", no_sign_of_work)
     assert found["a"].machines_started <= 2
 
 

@@ -35,4 +35,4 @@ def test_kills_in_cgroup_v2_are_blamed_on_the_host_only_after_a_low_peak(tmp_pat
     for name, text in {"events": "oom_kill 2\n", "max": "1000", "peak": peak}.items():
         (tmp_path / f"memory.{name}").write_text(text)
     usage = usage_with_kills(0.0, 0, processes.counters([str(tmp_path)]))
-    assert usage == Usage(oom_kills=2, is_below_limit=is_below)
+    assert usage == Usage(0.0, oom_kills=2, is_below_limit=is_below)
