@@ -70,11 +70,8 @@ def test_a_machine_without_work_ends_with_the_cpu_time_of_its_start(told):
     assert all(8 < end.cpu_seconds < 15 for _, end in told(MachineEnded, NO_WORK))
 
 
-@pytest.mark.parametrize(
-    "change", ['targets.pilot.proof = "job_started"', 'targets.pilot.work_command = "/bin/count"']
-)
-def test_machines_are_not_measured_if_their_target_accepts_no_evidence(told, change):
-    assert told(MachinesMeasured, change) == []
+def test_machines_for_counted_jobs_are_not_measured(told):
+    assert told(MachinesMeasured, 'targets.pilot.work_command = "/bin/count"') == []
 
 
 def test_a_machine_is_no_longer_measured_once_it_has_written_job_started(told):

@@ -81,8 +81,6 @@ class LocalTarget(msgspec.Struct):
     proved_at: float = -math.inf
     """When a machine last proved. Unlike in `proof_at`, evidence does not count."""
     times: LearnedTimes = msgspec.field(default_factory=LearnedTimes)
-    weighs_evidence: bool = False
-    """As in `Scale`."""
     evidence: OwnEvidence = msgspec.field(default_factory=OwnEvidence)
     error_code: int = 0
     error_at: float | None = None
@@ -139,14 +137,11 @@ class LocalTarget(msgspec.Struct):
     def compare_with(self, status: TargetStatus, *, weighs_evidence: bool) -> bool:
         """Take what machines are compared with from all rows; return whether this factory's row changes."""
         evidence = self.evidence
-        before = self.weighs_evidence, evidence.age_needed, evidence.comparison is None
-        self.weighs_evidence = weighs_evidence
-        evidence.comparison = (
-            comparison_of(status) if weighs_evidence and self.target.accepts_evidence else None
-        )
-        if before == (weighs_evidence, evidence.age_needed, evidence.comparison is None):
+        before = evidence.is_weighed, evidence.is_accepted, evidence.age_needed
+        evidence.comparison = comparison_of(status) if weighs_evidence else None
+        if before == (evidence.is_weighed, evidence.is_accepted, evidence.age_needed):
             return False
-        if evidence.comparison is None:
+        if not evidence.is_accepted:
             for machine in self.unfinished():
                 machine.sign = Sign.NONE
                 machine.has_outlived = False
@@ -341,7 +336,7 @@ class LocalTarget(msgspec.Struct):
             self._end_without_work(machine, outcome, lived_seconds, now)
         elif kind in (EndKind.LOCAL_ERROR, EndKind.SILENT):
             self._end_badly(machine, outcome, now)
-        if self.target.accepts_evidence:
+        if self.target.is_probed:
             self.evidence.note_end(machine, lived_seconds, self.window.number)
         if outcome.kind is Kind.ERROR:
             self.self_check.note_error(machine, outcome, now)
@@ -543,7 +538,7 @@ class LocalTarget(msgspec.Struct):
                 good_until=self._good_until(),
                 now=now,
             )
-            if self.weighs_evidence:
+            if self.evidence.is_weighed:
                 earlier = count_proven_earlier(self.machines.values(), self.window.identity)
                 counts = structs.replace(counts, row=structs.replace(counts.row, proven_earlier=earlier))
             self._counts = counts

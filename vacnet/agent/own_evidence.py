@@ -28,10 +28,19 @@ class OwnEvidence(msgspec.Struct):
     """The evidence of one target."""
 
     comparison: Comparison | None = None
-    """None while evidence does not count."""
+    """None beside an older factory, or if the target's jobs are counted."""
     empty: EmptyMachines = EmptyMachines()
     """Those of this host only. If it repeated those of others, one that hung would never be forgotten."""
     _by_window: dict[int, EmptyMachines] = msgspec.field(default_factory=dict)
+
+    @property
+    def is_weighed(self) -> bool:
+        return self.comparison is not None
+
+    @property
+    def is_accepted(self) -> bool:
+        """Whether machines can show work without a file."""
+        return self.comparison is not None and self.comparison.accepts_evidence
 
     @property
     def age_needed(self) -> float:

@@ -57,6 +57,8 @@ class Evidence(msgspec.Struct, frozen=True):
 class EvidenceFacts(msgspec.Struct, frozen=True, kw_only=True):
     """What a target's running machines are compared with, and what that shows on this host."""
 
+    shows_work: bool
+    """False if the target's `proof` accepts only files, so that evidence shows only which machines wait."""
     empty_seconds: float
     """The longest life of recent machines that found no work, on any host. 0 if it is unknown."""
     empty_cpu_seconds: float

@@ -308,7 +308,7 @@ def _target(
     options: dict[str, object] = {"target_share": why.share, "gain": why.gain or why.window.gain}
     if why.group and why.group != target.name:
         options["group"] = why.group
-    about_evidence = [f"{target.name}: {USES_CPU}"] if why.evidence else []
+    about_evidence = [f"{target.name}: {USES_CPU}"] if why.evidence and why.evidence.shows_work else []
     if defined is not None:
         built_in = Target(name="")
         for name in SIMULATED_OPTIONS:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.decide.target_status import TargetStatus
 
@@ -44,14 +45,20 @@ class Comparison(msgspec.Struct, frozen=True):
     """From this age on, an idle machine waits."""
     earliest_start: float = math.inf
     """A machine that started earlier says nothing about the queue, because a later one has found work."""
+    accepts_evidence: bool = True
+    """False if only files show that the target's machines have work. They can still be seen to wait."""
 
     @property
     def age_needed(self) -> float:
         """Return the age in seconds that is evidence of work."""
-        return max(LIFE_SECONDS_MIN, LIFE_FACTOR * self.empty_seconds) if self.empty_seconds else math.inf
+        if not (self.accepts_evidence and self.empty_seconds):
+            return math.inf
+        return max(LIFE_SECONDS_MIN, LIFE_FACTOR * self.empty_seconds)
 
     def shows_work(self, cpu_seconds: float, busy_seconds: float, ticket: int) -> bool:
         """Return whether the CPU time of a machine that has been busy for so long is evidence of work."""
+        if not self.accepts_evidence:
+            return False
         if self.empty_cpu_seconds:
             return cpu_seconds >= CPU_FACTOR * self.empty_cpu_seconds + CPU_MARGIN_SECONDS
         return busy_seconds >= LASTING_SECONDS and ticket < LASTING_TICKETS
@@ -63,12 +70,14 @@ class Comparison(msgspec.Struct, frozen=True):
 
 def comparison_of(status: TargetStatus) -> Comparison:
     """Return what follows from all rows. No machine is known to wait until the window has seen work."""
+    comparison = Comparison(
+        status.empty_seconds, status.empty_cpu_seconds, accepts_evidence=status.target.accepts_evidence
+    )
     started_at = status.proof_started_at
     if status.proof_at is None or started_at is None or not (status.proofs or status.window.open):
-        return Comparison(status.empty_seconds, status.empty_cpu_seconds)
-    return Comparison(
-        status.empty_seconds,
-        status.empty_cpu_seconds,
+        return comparison
+    return replace(
+        comparison,
         waiting_age_seconds=WAITING_PART * (status.proof_at - started_at),
         earliest_start=started_at - ROUND_SECONDS,
     )

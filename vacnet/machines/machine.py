@@ -238,8 +238,8 @@ class Machine(msgspec.Struct, kw_only=True):
 
     @property
     def needs_evidence(self) -> bool:
-        """Whether it runs, and its CPU time may show that it has work, which no file has proved."""
-        return self.state is State.RUNNING and self.spec.target.accepts_evidence and self.proved_at is None
+        """Whether it runs, and its CPU time may show whether it has work, which no file has proved."""
+        return self.state is State.RUNNING and self.spec.target.is_probed and self.proved_at is None
 
     def is_young(self, now: float) -> bool:
         """Whether it has run for less than `fizzle_seconds`."""

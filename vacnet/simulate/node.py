@@ -362,7 +362,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
 
     def _begin_measuring(self, uuid: str) -> None:
         target = self.machines[uuid].definition
-        if target and target.accepts_evidence:
+        if target and target.is_probed:
             if not self.measure_at:
                 self.clock.after(self.measure_seconds, self._measure_regularly)
             self.measure_at[uuid] = self.now

@@ -37,12 +37,13 @@ def _seconds_to_show_work(target: ScheduledTarget) -> float:
 
 
 def evidence_facts(target: ScheduledTarget, now: float) -> EvidenceFacts | None:
-    """Return the evidence of a target; None if its options or the version of the rules allow none."""
+    """Return the evidence of a target; None if its jobs are counted, or beside an older factory."""
     if (comparison := target.local.evidence.comparison) is None:
         return None
     machines = sorted(target.local.unfinished(), key=lambda machine: machine.created_at)
     waiting_age = comparison.waiting_age_seconds
     return EvidenceFacts(
+        shows_work=comparison.accepts_evidence,
         empty_seconds=comparison.empty_seconds,
         empty_cpu_seconds=comparison.empty_cpu_seconds,
         waiting_age_seconds=waiting_age if math.isfinite(waiting_age) else None,

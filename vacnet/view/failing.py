@@ -43,7 +43,7 @@ def last_proved_at(target: ScheduledTarget, ends: Collection[End]) -> float:
 
     Rows do not tell the two apart, so where evidence counts, other hosts show a proof only by a good end.
     """
-    if target.local.evidence.comparison is None:
+    if not target.local.evidence.is_accepted:
         return target.status.proof_at or -math.inf
     return max([target.local.proved_at, *(end.at for end in ends if means(end.code, Kind.OK))])
 

@@ -135,6 +135,13 @@ def test_evidence_is_withdrawn_when_an_older_factory_joins():
     assert not pilots.machine.has_evidence
 
 
+def test_evidence_is_withdrawn_when_the_target_gets_another_kind_of_proof():
+    pilots = Pilots().use(1, 205)
+    pilots.local.define(make_target(proof=Proof.JOB_STARTED))
+    pilots.space.update(pilots.now)
+    assert not pilots.machine.has_evidence
+
+
 def test_the_boot_of_a_guest_is_no_lasting_use():
     pilots = Pilots(other={}, silent=True).use(1, 200)
     pilots.local.mark_booted(pilots.machine)
@@ -142,9 +149,10 @@ def test_the_boot_of_a_guest_is_no_lasting_use():
     assert (before, pilots.use(1, 5).status.proofs) == (0, 1)
 
 
-def test_an_idle_machine_is_reported_as_waiting_once_another_has_shown_work_at_its_age():
+@pytest.mark.parametrize("proof", [Proof.FIZZLE, Proof.JOB_STARTED])
+def test_an_idle_machine_is_reported_as_waiting_once_another_has_shown_work_at_its_age(proof):
     worked = {"proofs": 1, "proof_started_at": NOW - 60, "proof_at": NOW - 20, "tickets": 0b110}
-    pilots = Pilots(other=EMPTY | worked)
+    pilots = Pilots(make_target(proof=proof), other=EMPTY | worked)
     before = pilots.use(0, 25).status.machines_waiting
     assert (before, pilots.use(0, 5).status.machines_waiting) == (0, 1)
 

@@ -205,7 +205,9 @@ def test_a_gain_that_vacnet_has_raised_is_not_simulated_as_the_targets_own(short
 
 
 def test_it_is_told_as_assumed_that_jobs_show_in_cpu_time(short_path):
-    facts = EvidenceFacts(empty_seconds=0, empty_cpu_seconds=0, waiting_age_seconds=None, machines=())
+    facts = EvidenceFacts(
+        shows_work=True, empty_seconds=0, empty_cpu_seconds=0, waiting_age_seconds=None, machines=()
+    )
     scenario, assumed = _live_pilots(short_path, evidence=facts)
     assert sum(USES_CPU in text for text in assumed) == len(scenario["targets"])
 

@@ -48,10 +48,14 @@ async def test_a_machine_moves_to_the_slow_rounds_after_fizzle_seconds(harness, 
         assert set(await next_report(harness)) == reported
 
 
-@pytest.mark.parametrize(
-    "options", [{"proof": Proof.JOB_STARTED}, {"work_command": "echo 1"}, {"idle_seconds": 60}], ids=str
-)
-async def test_a_machine_of_a_target_that_accepts_no_evidence_is_measured_but_not_reported(harness, options):
+async def test_a_machine_that_must_prove_its_work_by_a_file_is_reported_because_it_may_only_wait(harness):
+    async with harness.running() as manager:
+        await start(harness, manager, "pilot", 4.0, replace(PROCESS, proof=Proof.JOB_STARTED))
+        assert set(await next_report(harness)) == {"pilot"}
+
+
+@pytest.mark.parametrize("options", [{"work_command": "echo 1"}, {"idle_seconds": 60}], ids=str)
+async def test_a_machine_of_a_target_that_is_not_probed_is_measured_but_not_reported(harness, options):
     async with harness.running() as manager:
         await start(harness, manager, "other", 4.0, replace(PROCESS, **options))
         await eventually(lambda: manager.live()[0].cpu_seconds)
