@@ -103,4 +103,4 @@ def _watch(trial: Trial, *beside: Trial) -> None:
     while not trial.is_over:
         for one in (trial, *beside):
             one.look()
-        time.sleep(POLL_SECONDS)
+        time.sleep(POLL_SECONDS)  # polls both sites: neither announces that a job has started

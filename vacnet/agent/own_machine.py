@@ -135,6 +135,11 @@ class OwnMachine(msgspec.Struct):
         return self.ended_at is None and (self.has_outlived or self.sign is Sign.WORKS)
 
     @property
+    def counts_as_proven(self) -> bool:
+        """Return whether rows count it among the machines that have found work."""
+        return self.proved_at is not None or self.has_evidence
+
+    @property
     def busy_since(self) -> float:
         """Return when it was created, or if it waited as a spare machine, when it took a job."""
         return self.proved_at if self.waits and self.proved_at is not None else self.created_at
@@ -243,7 +248,7 @@ def count_machines(
     for machine in machines:
         if machine.ended_at is not None:
             continue
-        is_proven = machine.proved_at is not None or machine.has_evidence
+        is_proven = machine.counts_as_proven
         started_at = machine.started_at
         jobs += 0 if is_proven and not machine.is_serving else machine.jobs
         if started_at is None:
@@ -287,7 +292,7 @@ def count_machines(
 def count_proven_earlier(machines: Iterable[OwnMachine], identity: WindowIdentity) -> int:
     """Return how many running machines have work, and were started before this window."""
     return sum(
-        machine.running and (machine.proved_at is not None or machine.has_evidence)
+        machine.running and machine.counts_as_proven
         for machine in machines
         if (machine.ticket.window_number, machine.ticket.window_opener) != identity
     )
@@ -333,6 +338,6 @@ def _count_tickets(
         target="",
         window=window,
         tickets=sum(1 << number for number in taken),
-        proofs=sum(machine.proved_at is not None or machine.has_evidence for machine in on_tickets),
+        proofs=sum(machine.counts_as_proven for machine in on_tickets),
         noworks=sum(machine.end_kind in {EndKind.NOWORK, EndKind.EMPTIED} for machine in on_tickets),
     )

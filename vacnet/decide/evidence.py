@@ -78,6 +78,6 @@ def comparison_of(status: TargetStatus) -> Comparison:
         return comparison
     return replace(
         comparison,
-        waiting_age_seconds=WAITING_PART * (status.proof_at - started_at),
+        waiting_age_seconds=WAITING_PART * status.seconds_to_show_work,
         earliest_start=started_at - ROUND_SECONDS,
     )

@@ -461,6 +461,13 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
         return self.hosts_waiting == 1 and self.proven_beside_waiting < self.proven_running
 
     @property
+    def seconds_to_show_work(self) -> float:
+        """How long the last proof or evidence took; 0 if there has been none."""
+        if self.proof_at is None or self.proof_started_at is None:
+            return 0.0
+        return self.proof_at - self.proof_started_at
+
+    @property
     def look_seconds(self) -> float:
         """How long a machine may take to look into its queue and leave without work."""
         return min(LOOK_SECONDS_MAX, self.nowork_life_seconds)

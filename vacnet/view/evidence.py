@@ -25,15 +25,8 @@ def evidence_of(machine: OwnMachine, target: ScheduledTarget, now: float) -> Evi
     if machine.has_outlived:
         return Evidence(EvidenceKind.AGE, age, comparison.empty_seconds * (age >= comparison.age_needed))
     if machine.sign is Sign.WAITS:
-        return Evidence(EvidenceKind.WAITING, age, _seconds_to_show_work(target))
+        return Evidence(EvidenceKind.WAITING, age, target.status.seconds_to_show_work)
     return None
-
-
-def _seconds_to_show_work(target: ScheduledTarget) -> float:
-    status = target.status
-    if status.proof_at is None or status.proof_started_at is None:
-        return 0.0
-    return status.proof_at - status.proof_started_at
 
 
 def evidence_facts(target: ScheduledTarget, now: float) -> EvidenceFacts | None:
