@@ -45,7 +45,8 @@ def state_by_machines(window):
 
 
 def too_many_wait(window, working):
-    return window["machines_waiting"] > working / PROOFS_PER_NOWORK
+    waiting = window["machines_waiting"]
+    return waiting >= UNCONTRADICTED_MIN and waiting > working / PROOFS_PER_NOWORK
 
 
 def seems_empty(why):

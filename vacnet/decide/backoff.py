@@ -109,8 +109,11 @@ def too_many_noworks(proofs: int, noworks: int) -> bool:
 
 
 def too_many_waiting(proofs: int, waiting: int) -> bool:
-    """Return whether so many machines wait that the target should not grow. They may yet find work."""
-    return too_many_noworks(proofs, waiting)
+    """Return whether so many machines wait that the target should not grow. They may yet find work.
+
+    A single one may be a stray, and only a machine that starts after it can show that.
+    """
+    return waiting >= UNCONTRADICTED_MIN and too_many_noworks(proofs, waiting)
 
 
 def uncontradicted_limit(unproven: int, machines: int) -> float:

@@ -88,8 +88,7 @@ def describe_waiting(status: TargetStatus) -> str:
     """Return how machines that only wait hold back a growing or open target; empty if they do not."""
     if not status.machines_waiting or status.is_paused:
         return ""
-    waiting = plural(status.machines_waiting, "machine")
-    waiting += " only waits for work" if status.machines_waiting == 1 else " only wait for work"
+    waiting = f"{status.machines_waiting} machines only wait for work"  # a single one holds nothing back
     is_open = status.state is WindowState.OPEN
     if seems_empty(status) if is_open else not status.available:
         return f"{waiting}, so no more start for now"

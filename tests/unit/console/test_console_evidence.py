@@ -29,7 +29,8 @@ from vacnet.view.why import why_of
 WIDTH = 80
 WORK_SEEN = {"proof_started_at": NOW, "proof_at": NOW + 30}
 """The fields of a row whose machine started with ours, and showed its work after 30 s."""
-ON_TICKETS = {**EMPTY, **WORK_SEEN, **running(1), "proofs": 1, "tickets": 0b110}
+ONE_OF_TWO_WAITS = {**running(1), "machines_running": 2, "unproven": 1, "machines_waiting": 1}
+ON_TICKETS = {**EMPTY, **WORK_SEEN, **ONE_OF_TWO_WAITS, "proofs": 1, "tickets": 0b110}
 EACH_KIND = (
     Evidence(EvidenceKind.CPU_TIME, 95.2, 4.0),
     Evidence(EvidenceKind.CPU_TIME, 395.0, 0.43),
@@ -130,7 +131,7 @@ def test_recorded_explanations(scene):
     )
 
 
-def test_a_waiting_machine_leaves_no_ticket_free():
+def test_two_waiting_machines_leave_no_ticket_free():
     facts = why(SCENES["waiting on a ticket"]())
     assert facts.reason.rule == Rule.TICKET_NONE_FREE
     assert facts.window.tickets_out == 0

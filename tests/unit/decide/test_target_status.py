@@ -279,8 +279,9 @@ def test_the_gain_follows_how_long_the_last_proof_took(seconds, gain):
     ("proofs", "waiting", "state", "available"),
     [
         pytest.param(0, 1, WindowState.PROBING, 1, id="a machine of an earlier window delays no probe"),
-        pytest.param(7, 1, WindowState.GROWING, 0, id="more than an eighth wait"),
-        pytest.param(8, 1, WindowState.GROWING, 17, id="an eighth wait"),
+        pytest.param(15, 2, WindowState.GROWING, 0, id="more than an eighth wait"),
+        pytest.param(16, 2, WindowState.GROWING, 33, id="an eighth wait"),
+        pytest.param(1, 1, WindowState.GROWING, 3, id="a single one waits, and may be a stray"),
         pytest.param(40, 6, WindowState.GROWING, 0, id="it does not open meanwhile"),
         pytest.param(40, 5, WindowState.OPEN, 64, id="it opens when they have found work"),
     ],
