@@ -111,8 +111,11 @@ def _is_suspect(check: StartCheck) -> bool:
 def _is_paused_here(check: StartCheck) -> bool:
     local = check.local
     until = check.paused_until
-    is_wary = local.failed_last() or local.back_off.no_work or local.self_check.is_singled_out
-    return check.now < until or (is_wary and local.on_trial(check.now, until + TRIAL_SECONDS))
+    if check.now < until:
+        return True
+    if local.failed_last() or local.self_check.is_singled_out:
+        return local.on_trial(check.now, until + TRIAL_SECONDS)
+    return local.back_off.no_work and local.on_trial(check.now, until + TRIAL_SECONDS, accepts_evidence=True)
 
 
 def _is_at_host_cap(check: StartCheck) -> bool:

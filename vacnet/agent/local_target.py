@@ -511,9 +511,13 @@ class LocalTarget(msgspec.Struct):
         """Return whether the newest verdict on this host is a local error."""
         return self.error_at is not None and self.error_at > (self.verdict_at or -math.inf)
 
-    def on_trial(self, now: float, until: float = math.inf) -> bool:
-        """Return whether a machine created between the failures and `until` has yet to do better."""
-        return now < self.self_check.trial_ends_at(self.unfinished(), self.error_at, until)
+    def on_trial(self, now: float, until: float = math.inf, *, accepts_evidence: bool = False) -> bool:
+        """Return whether a machine created between the failures and `until` has yet to do better.
+
+        Evidence of work is enough after machines found no work here, but excuses no error.
+        """
+        machines = (one for one in self.unfinished() if not (accepts_evidence and one.has_evidence))
+        return now < self.self_check.trial_ends_at(machines, self.error_at, until)
 
     def next_change(self, now: float) -> float:
         """Return when the row or the window's state changes next if nothing else happens."""

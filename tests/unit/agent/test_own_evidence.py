@@ -18,8 +18,10 @@ from tests.unit.agent.small_space import (
     make_target,
     running,
 )
+from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.own_evidence import WINDOWS_KEPT, EmptyMachines
 from vacnet.agent.own_machine import EndKind
+from vacnet.api.rules import Rule
 from vacnet.config.model import Proof
 from vacnet.decide.host_failures import LocalBackOff
 
@@ -279,3 +281,19 @@ def test_a_nowork_does_not_close_a_growing_target_whose_machines_wait_only_here(
     pilots.space["t"].space.mark_changed()
     pilots.space.decide(pilots.now)
     assert pilots.local.window.number == window_number
+
+
+@pytest.mark.parametrize(("cores", "is_paused"), [(1, False), (0, True)])
+def test_after_a_pause_for_finding_no_work_only_a_machine_without_evidence_is_on_trial(cores, is_paused):
+    pilots = Pilots()
+    pilots.space.set_facts(holds={"t": "no more"})
+    pilots.use(cores, 40).local.back_off = LocalBackOff(count=1, until=pilots.now, no_work=True)
+    check = StartCheck(pilots.space["t"], pilots.space.scheduler.capacity, pilots.now + 1)
+    assert CONSTRAINTS[Rule.LOCAL_BACK_OFF](check) is is_paused
+
+
+def test_after_an_error_a_machine_with_evidence_is_still_on_trial():
+    pilots = Pilots()
+    pilots.space.set_facts(holds={"t": "no more"})
+    pilots.use(1, 40).local.error_at = NOW - 1
+    assert pilots.local.on_trial(pilots.now)
