@@ -184,7 +184,8 @@ def read_site(files: Sequence[SourceFile]) -> Reading:
         seconds=HOUR_SECONDS * float(str(top.get("hours", 6))),
     )
     _check_site(reader, site)
-    site = replace(_with_slots_of_targets(site, reader), is_quick=site.seconds > FULL_SECONDS_MAX)
+    site = _with_slots_of_targets(site, reader)
+    site = replace(site, is_quick=site.seconds > FULL_SECONDS_MAX, assumed=tuple(_not_simulated(site)))
     if not reader.problems:
         try:
             site = with_traces(site, traces, float(str(top.get("trace_from_hour", 0))))
@@ -254,6 +255,12 @@ def _with_slots_of_targets(site: Site, reader: Reader) -> Site:
         if target.jobs_per_processor and "jobs_per_processor" not in reader.table(("payloads", target.name))
     }
     return replace(site, payloads={**site.payloads, **payloads})
+
+
+def _not_simulated(site: Site) -> Iterator[str]:
+    for target in site.targets:
+        if target.find_work_seconds and not target.spare_machines:
+            yield f"{target.name}: find_work_seconds stops no machine; set empty_seconds instead"
 
 
 def _check_site(reader: Reader, site: Site) -> None:

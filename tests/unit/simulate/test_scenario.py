@@ -138,3 +138,12 @@ def test_a_change_on_top_is_told_by_its_own_name():
 
 def test_a_misplaced_key_is_sent_to_a_section_of_scenarios():
     wording.check(str(problem_after("hours = 2", "overflow_after_seconds = 5")))
+
+
+@pytest.mark.parametrize(("seconds", "notes"), [(0, 0), (300, 1)])
+def test_a_limit_on_finding_work_is_named_as_not_simulated(seconds, notes):
+    text = f"""
+        factories.wn = {{ count = 1, processors = 4 }}
+        targets.pilot = {{ target_share = 1, proof = "job_started", find_work_seconds = {seconds} }}
+    """
+    assert len(read_site([SourceFile("site.toml", text.encode())]).site.assumed) == notes
