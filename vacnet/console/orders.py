@@ -141,7 +141,7 @@ WAKE_RESULTS: Mapping[str, str] = {
     WakeResult.BACK_OFF_ENDED: "its back-off has ended across the space",
     WakeResult.QUEUE_ASKED: "its queue is being polled now",
     WakeResult.PAUSE_ENDED: "its pause on this host has ended",
-    WakeResult.PROBING: "a machine is looking for work; if it looked too early, another one will start",
+    WakeResult.PROBING: "it is being probed; if the probe looks too early, another one will start",
     WakeResult.NOTHING_TO_END: "it has no back-off to end",
 }
 

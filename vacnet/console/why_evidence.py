@@ -31,11 +31,11 @@ def full_evidence_lines(why: Why) -> list[str]:
     if (facts := why.evidence) is None:
         return []
     age = facts.waiting_age_seconds
-    works = f"a machine counts as a proof while it {_cpu_needed(facts)}{_age_needed(facts)}"
+    works = f"a machine counts as working while it {_cpu_needed(facts)}{_age_needed(facts)}"
     return [
         *(evidence_lines(why) or [facts.describe_empty()]),
         works if facts.shows_work else "",
-        "" if age is None else f"a new machine waits if it is idle after {wall_time(age)}",
+        "" if age is None else f"a new machine that is idle after {wall_time(age)} counts as having no job",
     ]
 
 
