@@ -200,7 +200,7 @@ def test_an_outage_of_the_broker_harms_no_more_jobs_than_with_workers_that_are_a
     held = [fetched_ahead(site, broker) if strands else set() for broker in brokers]
     for broker in brokers:
         broker.stop()
-    time.sleep(4 * IDLE_SECONDS)  # the length of the outage
+    time.sleep(6 * IDLE_SECONDS)  # well beyond the 30 s after which a busy worker of RQ notices the outage
     assert [one.leave_reason for one in shop.machines() if one.leave_reason] == []
     for broker, app in zip(brokers, apps, strict=True):
         broker.start()
