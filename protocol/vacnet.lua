@@ -110,6 +110,8 @@ local SHAPES = {
         { "old_jobs", "int" },
         { "old_workers", "shape", "OldWorkers" },
         { "has_worked", "bool" },
+        { "record_succeeded", "int" },
+        { "record_failed", "int" },
     },
     Rollout = {
         { "restarts", "int" },
@@ -131,6 +133,7 @@ local SHAPES = {
         { "fault", "int" },
         { "waits_for", "int" },
         { "evidence", "shape", "Evidence" },
+        { "awaits_jobs", "bool" },
     },
     Workers = {
         { "count", "int" },
@@ -159,6 +162,10 @@ local SHAPES = {
         { "empty_cpu", "int" },
         { "machines_waiting", "int" },
         { "proven_earlier", "int" },
+    },
+    Lost = {
+        { "machines", "int" },
+        { "processors", "int" },
     },
     TargetRow = {
         { "target", "str" },
@@ -217,6 +224,7 @@ local SHAPES = {
         { "replaced_age", "int" },
         { "settings_version", "int" },
         { "pilots", "shape", "Pilots" },
+        { "lost", "shape", "Lost" },
     },
     Announce = {
         { "start", "int" },

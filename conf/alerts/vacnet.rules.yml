@@ -113,8 +113,8 @@ groups:
             only if that command tells you to.
       - alert: VacnetJobsDoNotStart
         expr: >-
-            max by (space, about) (vacnet_problems{about=~"untaken|waiting|starved|minimum"} * on (job,
-            instance) group_left (space) vacnet_build_info) > 0
+            max by (space, about) (vacnet_problems{about=~"untaken|waiting|starved|standstill|minimum"} * on
+            (job, instance) group_left (space) vacnet_build_info) > 0
         for: 10m
         labels:
           severity: warning

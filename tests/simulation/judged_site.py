@@ -11,6 +11,7 @@ from vacnet.agent.workers.news import Results, WorkerChecked
 from vacnet.gossip.evidence_rows import Concern
 from vacnet.simulate.node import Node
 from vacnet.simulate.payloads import Workload
+from vacnet.view.faults import failing_version
 
 RQ = 'target_share = 1\nmachine_model = "process"\ncommand = "rq worker"\n'
 RQ += 'queue = { kind = "rq", url = "redis://broker", name = "default" }\n'
@@ -21,6 +22,7 @@ AGAIN = b", again"
 class JudgedSite(Site):
     """Jobs fail with the chance `failing[revision]`, or all of them during the `outage`.
 
+    Each of the `bursts` has a beginning, an end, and the chance with which it fails a job of any version.
     A revision that ends with `AGAIN` behaves like the one without it.
     """
 
@@ -30,6 +32,7 @@ class JudgedSite(Site):
         self.shows_results, self.check = faults.pop("shows_results", True), faults.pop("check", None)
         self.boot_seconds = faults.pop("boot_seconds", {})
         self.counts_jobs, self.max_jobs = faults.pop("counts_jobs", True), faults.pop("max_jobs", math.inf)
+        self.bursts = faults.pop("bursts", ())
         assert not faults
         self.host_without_database = None
         self.failed, self._failed_by, self._revisions, self._rng = Counter(), Counter(), {}, Random(seed)
@@ -75,7 +78,8 @@ class JudgedSite(Site):
             worker.leave_by = self.clock.now
         now, (begins, ends) = self.clock.now, self.outage
         is_cut_off = begins <= now < ends or worker.factory == self.host_without_database
-        if is_cut_off or self._rng.random() < self.failing[revision]:
+        is_hit = any(first <= now < last and self._rng.random() < part for first, last, part in self.bursts)
+        if is_cut_off or is_hit or self._rng.random() < self.failing[revision]:
             workload._after(self.failure_seconds or seconds, worker, lambda _: self._fail(workload, worker))
         elif revision != HANGS_IN_JOB:
             workload._after(seconds, worker, workload._job_done)
@@ -101,7 +105,9 @@ class JudgedSite(Site):
         for second in range(1, seconds + 1):
             self.watch(1)
             rows = self.rows()
-            is_busy = any(row.outdated or row.on_trial or row.slots_vacated for row in rows)
+            is_busy = any(
+                row.outdated or row.on_trial or row.slots_vacated or row.awaits_jobs for row in rows
+            )
             if self.is_stopped or (second > 3 and not is_busy):
                 return second
         return math.inf
@@ -113,6 +119,16 @@ class JudgedSite(Site):
     @property
     def waits_for(self):
         return max(row.waits_for for row in self.rows())
+
+    @property
+    def warnings(self):
+        """Those of a version that has proved worse after its rollout."""
+        found = (failing_version(node.agent.scheduler.targets["app"], node.now) for node in self.nodes)
+        return list(filter(None, found))
+
+    def is_warned_of(self, seconds):
+        """Let time pass, until there is such a warning."""
+        return any(self.run.until(self.clock.now + 5) and self.warnings for _ in range(seconds // 5))
 
     @property
     def old_workers(self):

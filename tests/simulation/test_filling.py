@@ -53,3 +53,18 @@ def test_large_machines_do_not_wait_for_small_ones_that_cannot_fill_the_host():
         "large": (f"target_share = 1\n{QUICK}{EIGHT}", short),
     }
     assert Run(1, 8, targets).until(900).machines("large", since=450)
+
+
+def test_a_growing_target_gets_its_share_of_the_room_that_a_large_machine_frees():
+    day = "work_seconds = 80000\n"
+    targets = {
+        "large": (
+            "target_share = 9\nmin_processors = 8\nmax_processors = 8",
+            "work_seconds = 4000\njobs = [[0, 2]]",
+        ),
+        "open": ("target_share = 1\ngain = 16", day),
+        "growing": ("target_share = 9", day),
+    }
+    run = Run(2, 16, targets, writes_job_started=False)
+    assert run.until(3000).processors() == {"large": 16, "open": 13, "growing": 3}
+    assert run.until(7200).processors()["growing"] >= 13

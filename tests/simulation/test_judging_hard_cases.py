@@ -32,8 +32,9 @@ def test_a_bad_version_is_no_measure_for_the_next_one(monkeypatch, version):
     site.roll_out(version)
     roll_out_next(site, version + AGAIN)
     assert site.fault is BAD[version]
-    assert roll_out_next(site, NEW) < 30
-    assert (site.is_stopped, site.serving()) == (False, [NEW])
+    site.deploy(NEW)
+    site.watch(35)
+    assert (site.rows()[0].passed, site.is_stopped, site.serving()) == (1, False, [NEW])
 
 
 def test_jobs_that_fail_in_an_unfinished_trial_are_no_measure_for_the_next_version(monkeypatch):

@@ -195,12 +195,13 @@ def test_a_single_worker_starts_elsewhere_each_time_that_its_host_is_lost(cap):
         assert site.until(at).watch("app", 100) == {1}
 
 
-def test_workers_on_a_silent_host_count_towards_the_cap_while_the_minimum_is_met():
+def test_workers_on_a_silent_host_count_towards_the_cap_for_only_a_minute():
     options = WORKERS + "min_machines_running = 2\nmax_machines_running = 4\nmax_machines_per_factory = 3"
     site = CompetingSite(2, 4, app=(options, backlog())).until(100)
     assert site.by_host("app") == [2, 2]
     site.nodes[0].crash()
-    assert site.watch("app", 200) == {2}
+    assert site.watch("app", 60) == {2}
+    assert site.until(200).watch("app", 100) == {3}
 
 
 @pytest.mark.parametrize("options", [SINGLE, minimum(1)[0]], ids=["capped", "uncapped"])

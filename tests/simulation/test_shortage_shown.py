@@ -78,7 +78,7 @@ def test_a_target_that_waits_for_its_turn_is_told_when_it_comes():
 
 def test_a_target_that_stays_back_is_told_for_whom_and_how_long():
     others = {
-        "large": (with_share(ONE_JOB_EACH, 2) + "min_processors = 3", backlog(150, seconds=600)),
+        "large": (with_share(ONE_JOB_EACH, 2) + "min_processors = 3", backlog(130, seconds=600)),
         "short": (ONE_JOB_EACH, jobs((100, 1), seconds=80)),
     }
     site = CompetingSite(1, 8, app=(with_share(WORKERS, 3), backlog(seconds=5)), **others).until(300)

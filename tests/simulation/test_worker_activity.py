@@ -5,11 +5,13 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
+from tests import wording
 from tests.simulation.deployed_site import BROKEN, NO_JOBS, OLD, STAYS, Site
 from tests.simulation.workers import Run, at_hour
-from vacnet.agent.long_running.leaving import NOT_NEEDED, STUCK, UNHEALTHY
+from vacnet.agent.long_running.leaving import NOT_NEEDED
 from vacnet.agent.long_running.leaving import OLD as OLD_AGE
 from vacnet.agent.workers.activity import Activity, Waiting
+from vacnet.agent.workers.faults import Fault
 from vacnet.agent.workers.news import WorkerChecked, WorkerReport, WorkersReported
 from vacnet.config import layers
 from vacnet.decide import tickets
@@ -211,12 +213,25 @@ def test_a_deaf_worker_on_a_full_host_is_replaced_within_three_minutes_and_healt
     assert (run.jobs_started("app"), warnings(run)) == (0, [])
     assert run.until(250).jobs_started("app") > 0
     assert warnings(run) == ["workers.replaced"]
-    assert warnings(run.until(900)) == []
+    assert warnings(run.until(290)) == []
+
+
+def test_the_warning_stays_between_replacements_that_do_not_help_and_ends_with_one_that_does(monkeypatch):
+    run = deaf_site(1)
+    with monkeypatch.context() as fault:
+        fault.setattr(Workload, "_take_more", lambda *_: None)
+        (node,) = run.until(620).nodes
+        (problem,) = faulty_workers(node.agent, {}, node.now)
+        assert problem.code == "workers.keep-failing"
+        wording.check(problem)
+        run.until(1100)
+    assert run.until(1200).jobs_started("app") > 0
+    assert warnings(run) == []
 
 
 def test_deaf_workers_on_several_hosts_are_replaced_one_at_a_time():
     run = deaf_site(4).until(400)
-    times = asked(run, STUCK)
+    times = asked(run, Fault.STUCK)
     assert len(times) == 4
     assert min(later - earlier for earlier, later in pairwise(times)) > 15
 
@@ -225,7 +240,7 @@ def test_deaf_workers_on_several_hosts_are_replaced_one_at_a_time():
 def test_replacing_backs_off_while_the_new_workers_are_deaf_too(monkeypatch):
     run = deaf_site(3)
     monkeypatch.setattr(Workload, "_take_more", lambda *_: None)
-    gaps = [round((later - earlier) / 60) for earlier, later in pairwise(asked(run.until(2600), STUCK))]
+    gaps = [round((later - earlier) / 60) for earlier, later in pairwise(asked(run.until(2600), Fault.STUCK))]
     assert gaps == [5, 10, 20]
     assert "workers.stuck" in warnings(run)
 
@@ -244,19 +259,21 @@ def test_a_passed_check_does_not_show_that_replacing_a_deaf_worker_has_helped(mo
     assert len(run.asked_to_leave) == 1
 
 
-def test_a_stuck_worker_that_ignores_the_request_is_reported_with_the_command_that_kills_it(monkeypatch):
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_faulty_worker_that_stays_is_reported_with_the_command_that_kills_it(monkeypatch, is_silent):
     run = deaf_site(1)
+    change_reports(monkeypatch, is_silent=is_silent)
     monkeypatch.setattr(Workload, "ask_to_leave", lambda *_: None)
     (node,), (uuid,) = run.until(280).nodes, workers(run)
     (problem,) = IgnoredRequests().find(node.agent, node.now, {uuid: "wn01-00"})
     assert "vacnet stop wn01-00 " in problem.remedy
 
 
-def test_a_silent_worker_is_only_reported(monkeypatch):
+def test_a_silent_worker_is_asked_to_leave_after_jobs_have_waited_for_90_seconds(monkeypatch):
     run = deaf_site(1)
     change_reports(monkeypatch, is_silent=True)
-    assert warnings(run.until(600)) == ["workers.silent"]
-    assert not run.asked_to_leave
+    assert not run.until(185).asked_to_leave
+    assert asked(run.until(205), Fault.SILENT)
 
 
 def test_a_worker_that_may_wait_for_a_rate_limit_is_only_reported(monkeypatch):
@@ -280,12 +297,12 @@ def test_the_two_minutes_begin_again_after_an_outage_of_the_broker(monkeypatch):
         change_events(outage, reports=None)
         run.until(500)
     assert not run.until(610).asked_to_leave
-    assert asked(run.until(640), STUCK)
+    assert asked(run.until(640), Fault.STUCK)
 
 
 def test_an_old_answer_of_a_queue_that_is_seldom_polled_makes_no_worker_stuck():
     run = site(jobs((10, 1)), "work_seconds = 400\n").until(600)
-    assert not asked(run, STUCK)
+    assert not asked(run, Fault.STUCK)
 
 
 @pytest.mark.slow
@@ -312,7 +329,7 @@ def test_unhealthy_workers_are_replaced_one_after_the_other():
     run = site(jobs((9999, 1)), "min_machines_running = 4\n").until(100)
     first = set(workers(run))
     check(run, lambda uuid: uuid not in first, 120)
-    assert len(asked(run, UNHEALTHY)) == len(workers(run).keys() - first) == 4
+    assert len(asked(run, Fault.UNHEALTHY)) == len(workers(run).keys() - first) == 4
 
 
 def test_only_one_worker_is_replaced_in_five_minutes_if_all_are_unhealthy():
@@ -338,7 +355,7 @@ def test_health_does_not_advise_to_kill_an_unhealthy_worker_that_finishes_its_jo
     run = with_lengths(site(jobs((10, 1)), hosts=1), 3000).until(100)
     check(run, lambda _: False, 10)
     change_reports(monkeypatch, is_silent=True)
-    assert asked(run.until(400), UNHEALTHY)
+    assert asked(run.until(400), Fault.UNHEALTHY)
     assert IgnoredRequests().find(run.nodes[0].agent, 400) == []
 
 

@@ -27,6 +27,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "worker-reports": ("redis", "workers"),
     "competing": ("redis", "workers", "bwrap"),
     "workers": ("redis", "slurm", "htcondor", "workers"),
+    "leaving": ("redis", "rabbitmq", "workers", "sidekiq", "bullmq", "bwrap", "docker"),
     "ci-runners": ("gitea", "bwrap"),
     "pilots": ("pilots", "bwrap"),
     "push": ("sshd", "ansible"),

@@ -18,6 +18,7 @@ import msgspec
 from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet.config.engines import CLOUD_MODELS, MODEL_TRAITS, Model
 from vacnet.config.layers import BACKOFF_MAX_FACTOR
+from vacnet.config.libraries.library import SHUTDOWN_SECONDS
 from vacnet.config.long_running import FIZZLE_SECONDS, IDLE_SECONDS, MIN_WALLCLOCK_SECONDS
 from vacnet.config.model import DAY_SECONDS, Target
 from vacnet.config.options import FILE_SECTIONS, HOST_SETTINGS, OPTIONS, PIPE_SETTINGS
@@ -176,6 +177,8 @@ _COMPUTED_DEFAULTS = {
     "backoff_max_seconds": f"{BACKOFF_MAX_FACTOR} x `backoff_seconds`",
     "idle_seconds": f"`0`; `{IDLE_SECONDS}` if the target has `queue`, `work_command` or "
     "`min_machines_running`, and runs `command` or its image's own command",
+    "grace_seconds": f"`{Target(name='').grace_seconds}`; for Sidekiq with a longer `-t`, 5 more than that, "
+    f"up to `{SHUTDOWN_SECONDS}`",
     "machine_model": '`"docker"`; `"process"` if the target has a `command` but no image',
     "max_processors": "same as `min_processors`",
     "min_wallclock_seconds": f"same as `max_wallclock_seconds`; `{MIN_WALLCLOCK_SECONDS}` for long-running "

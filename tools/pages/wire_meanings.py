@@ -132,6 +132,11 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             ),
         ),
         "pilots": ("", "what is known of machines that look for work; left out if all of it is 0"),
+        "lost": ("", "faulty workers that no longer count; left out if there are none"),
+    },
+    "Lost": {
+        "machines": ("machines", "faulty workers that were asked to leave, and have outlasted their grace"),
+        "processors": ("processors", "of those workers"),
     },
     "Pilots": {
         "empty_life": (_AGO, "the longest life of this factory's recent machines without work; 0 if unknown"),
@@ -189,6 +194,8 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "old_jobs": ("jobs", "a counter of all that the other workers were seen to take"),
         "old_workers": ("", "the state of the other workers"),
         "has_worked": ("", "whether a successor's job has succeeded, or has ended if results are unknown"),
+        "record_succeeded": ("jobs", "the successes among the last jobs of the version before on this host"),
+        "record_failed": ("jobs", "the failures among them"),
     },
     "Rollout": {
         "restarts": ("", "how often a restart of the target was ordered: the highest number in any row"),
@@ -219,6 +226,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         ),
         "waits_for": ("code", "what prolongs a trial: as `fault`, or 5 if its first jobs have not ended"),
         "evidence": ("", "what the host's workers do; nil unless a new version is being judged"),
+        "awaits_jobs": ("", "whether the rollout goes on until the new version has run more jobs"),
     },
     "Use": {
         "had_millionths": ("millionths", "processors x weight, as an average in which the past fades"),

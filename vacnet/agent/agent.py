@@ -293,7 +293,7 @@ class Agent:
             if target := self.scheduler.targets.get(event.target):
                 with self._pausing_on_bug(target.name, now):
                     is_news = target.watch.read_reports(event, target.space, now)
-                    target.rollout.judge.read_reports(target.local, target.watch.began_at, now)
+                    target.rollout.read_reports(target.local, target.watch.began_at, now)
                     if is_news or target.rollout.is_judging or target.rollout.is_stopped:
                         self.scheduler.wake(now)
                 self._refresh([target], now)

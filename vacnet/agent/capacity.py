@@ -159,6 +159,8 @@ class ScheduledTarget(msgspec.Struct):
         local = self.local
         definition = self.definition
         switched = self.space.choose_source(rules, is_offered=self.offered)
+        has_workers_here = definition.is_long_running and not host.settings.in_cloud
+        local.queue.shares_way = has_workers_here and definition.queue is not None
         if not definition.has_count and local.queue.since is None:
             return switched
         asks = self.offered and definition.has_count and self.space.source.can_ask(rules)
@@ -475,7 +477,7 @@ class Capacity(msgspec.Struct):
         """Return how many more machines `max_machines_per_factory` allows; infinity if it is not set."""
         if not (most := target.definition.max_machines_per_factory):
             return math.inf
-        return most - target.local.counts(now).unfinished - self.epilogs_of(target)
+        return most - target.local.counts(now).under_cap - self.epilogs_of(target)
 
     def starts_left(self, now: float) -> float:
         """Return how many more machines may be starting at the same time; infinity if there is no limit."""

@@ -119,7 +119,7 @@ def _is_paused_here(check: StartCheck) -> bool:
 
 
 def _is_at_host_cap(check: StartCheck) -> bool:
-    return 0 < check.definition.max_machines_per_factory <= check.local.counts(check.now).unfinished
+    return 0 < check.definition.max_machines_per_factory <= check.local.counts(check.now).under_cap
 
 
 def _is_at_space_cap(check: StartCheck) -> bool:
@@ -169,6 +169,7 @@ CONSTRAINTS: Mapping[Rule, Callable[[StartCheck], object]] = {
     Rule.CLOUD_UNFIT: Blocked(Rule.CLOUD_UNFIT),
     Rule.CVMFS_AWAY: lambda check: check.unreadable_repository,
     Rule.CREDENTIALS_AWAY: Blocked(Rule.CREDENTIALS_AWAY),
+    Rule.QUEUE_AWAY: lambda check: check.local.queue.is_cut_off,
     Rule.TARGET_NOT_MADE: lambda check: check.local.not_made and check.now < check.local.not_made_until,
     Rule.LOCAL_SUSPECT: _is_suspect,
     Rule.LOCAL_BACK_OFF: _is_paused_here,

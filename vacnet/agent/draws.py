@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
+from vacnet.agent.claims import ClaimStep
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.room.standing import Standings
 from vacnet.agent.room.staying_back import stays_back
@@ -72,6 +73,22 @@ class Draws(msgspec.Struct, frozen=True):
                 if not (has_waited and one.has_long_running and now < one.starvation.rest_until)
             ]
         )
+
+    def between_claims(self) -> list[ScheduledTarget]:
+        """Return the growing targets that are claiming a machine here, and could use all room that is left.
+
+        They claim one machine at a time. Unless they take part meanwhile, the other targets get that room.
+        """
+        if not self.members.rules.weighs_evidence:
+            return []
+        return [one for one in self.capacity.occupants() if self._would_claim_rest(one)]
+
+    def _would_claim_rest(self, target: ScheduledTarget) -> bool:
+        if target.claim.step is not ClaimStep.CLAIMED or target.status.state is not WindowState.GROWING:
+            return False
+        more = min(target.machines_due, target.status.available - target.status.taken.bit_count()) - 1
+        size = target.definition.min_processors
+        return size <= self.capacity.free(self.now).processors <= more * size
 
     def takes_part(self, target: ScheduledTarget) -> bool:
         """Return whether a target takes part in this choice: always with a ticket, at random if open.

@@ -79,7 +79,7 @@ class AskToLeave(msgspec.Struct, frozen=True):
 
 
 class StopMachine(msgspec.Struct, frozen=True):
-    """Stop a machine that has no job. If it takes one meanwhile, it runs on."""
+    """Stop a machine. One that is stopped for having no job runs on if it takes one meanwhile."""
 
     uuid: str
     reason: str
@@ -206,7 +206,8 @@ class RestoredMachine(msgspec.Struct, frozen=True, kw_only=True):
     silent: bool = False
     """As in `MachineStarted`."""
     is_leaving: bool = False
-    """It was asked to leave."""
+    leave_reason: str = ""
+    """It was asked to leave, and if it is a long-running worker, why."""
     definition: Target | None = None
     """For an unfinished machine: its target at the time it was created, if known."""
     gpus: tuple[int, ...] = ()
@@ -344,6 +345,8 @@ class AgentSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How many machines may be starting at the same time; 0: any number."""
     overflow_after_seconds: int = 0
     """0 unless the factory is in reserve."""
+    in_cloud: bool = False
+    """Whether its machines run somewhere else than on its own host."""
     advertise: str = ""
     exclude: frozenset[str] = frozenset()
     settings_digest: bytes = b""

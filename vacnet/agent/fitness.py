@@ -29,6 +29,7 @@ UNFIT = (
     Rule.CLOUD_UNFIT,
     Rule.CVMFS_AWAY,
     Rule.CREDENTIALS_AWAY,
+    Rule.QUEUE_AWAY,
     Rule.FILES_AWAY,
     Rule.TARGET_NOT_MADE,
     Rule.LOCAL_SUSPECT,

@@ -253,6 +253,12 @@ class LocalTarget(msgspec.Struct):
         machine.leave_by = leave_by
         self.invalidate_counts()
 
+    def write_off(self, worker: OwnMachine) -> None:
+        """Cease to count a worker that does not leave. Nobody waits for its room either."""
+        worker.is_lost = True
+        worker.is_leaving = False
+        self.invalidate_counts()
+
     def count_as_staying(self, overdue_at: float, now: float) -> bool:
         """Cease to count on machines that should have left by a time; return whether there are any."""
         if not self.counts(now).row.processors_leaving:

@@ -14,12 +14,13 @@ from msgspec.structs import replace
 from vacnet.agent.cpu_use import CpuUse
 from vacnet.agent.events import Ticket
 from vacnet.agent.workers.activity import Activity
+from vacnet.agent.workers.faults import Fault
 from vacnet.agent.workers.missed_signal import SignalWatch
 from vacnet.config.model import Proof, Target
 from vacnet.decide.placement import Allocation
 from vacnet.decide.target_status import WindowIdentity
 from vacnet.gossip.rows import BackoffWindow, TargetRow
-from vacnet.gossip.worker_rows import Workers
+from vacnet.gossip.worker_rows import Lost, Workers
 from vacnet.outcomes import EMPTIED, Blame, Kind, Outcome
 
 REVOKE_FACTOR = 6
@@ -88,8 +89,12 @@ class OwnMachine(msgspec.Struct):
     """Since when another machine takes its place, because it has waited too long or its target was edited."""
     gpus: tuple[int, ...] = ()
     """Which of the host's GPUs it has."""
-    was_stuck: bool = False
-    """Whether it was faulty, and known to have no job, when it was asked to leave."""
+    fault: Fault | None = None
+    grace_ends_at: float = math.inf
+    """If it was asked to leave as faulty: why, and when it should have exited."""
+    is_lost: bool = False
+    is_stopped: bool = False
+    """Whether it has not, and so no longer counts, or is being stopped."""
     stays_until: float = -math.inf
     """Until when it stays beyond its built-in age, because it was busy."""
     sign: Sign = Sign.NONE
@@ -157,6 +162,11 @@ class OwnMachine(msgspec.Struct):
             return max(due_at, self.started_at + target.fizzle_seconds + target.grace_seconds + STOP_SECONDS)
         return due_at
 
+    def note_fault(self, fault: Fault | None, now: float) -> None:
+        """Record the fault for which it is asked to leave, if it has one."""
+        self.fault = fault
+        self.grace_ends_at = now + self.definition.plain_grace_seconds
+
     def follow_leaving(self, now: float) -> None:
         """Look at its latest report."""
         queue = self.definition.queue
@@ -213,6 +223,11 @@ class MachineCounts(msgspec.Struct, frozen=True):
     @property
     def unfinished(self) -> int:
         return self.row.machines_running + self.row.machines_starting
+
+    @property
+    def under_cap(self) -> int:
+        """Return how many count towards this host's cap, which lost workers may exceed by one."""
+        return self.unfinished - (self.row.lost is not None)
 
     @property
     def processors(self) -> int:
@@ -285,6 +300,7 @@ def count_machines(
         processors_leaving=leaving,
         jobs_unproven=jobs,
         workers=_count_workers(machines),
+        lost=_count_lost(machines),
     )
     return MachineCounts(row, tuple(_allocations(machines)), is_due, changes_at)
 
@@ -312,6 +328,11 @@ def _count_workers(machines: Iterable[OwnMachine]) -> Workers | None:
         slots_occupied=sum(occupied),
         faulty=sum(one.activity.is_faulty for one in workers),
     )
+
+
+def _count_lost(machines: Iterable[OwnMachine]) -> Lost | None:
+    lost = [one.processors for one in machines if one.is_lost and one.ended_at is None]
+    return Lost(len(lost), sum(lost)) if lost else None
 
 
 def _allocations(machines: Iterable[OwnMachine]) -> Iterator[Allocation]:

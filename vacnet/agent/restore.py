@@ -12,6 +12,7 @@ from vacnet.agent.long_running.demand import count_as_worker
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.saved_target import SavedTarget
 from vacnet.agent.scheduler import Scheduler
+from vacnet.agent.workers.faults import fault_in
 from vacnet.config.model import Target
 from vacnet.decide.host_failures import NOT_SUSPECTED
 from vacnet.gossip.rows import NO_HOLD
@@ -90,6 +91,7 @@ def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) ->
     machine.guess_definition(local.target)
     if machine.definition.is_long_running:
         count_as_worker(machine)
+        machine.note_fault(fault_in(saved.leave_reason), now)
         scheduler.targets[local.target.name].has_long_running = True
     scheduler.targets[local.target.name].has_spares |= machine.waits
     yield saved.created_at, lambda _at: local.add(machine)

@@ -31,6 +31,7 @@ from vacnet.agent.events import AgentSettings, Effect
 from vacnet.agent.fitness import announce_need, fitness_of
 from vacnet.agent.growth import RoomToGrow
 from vacnet.agent.local_target import LocalTarget, new_local_target
+from vacnet.agent.long_running.leavers import review_leavers
 from vacnet.agent.long_running.leaving import Leaving
 from vacnet.agent.long_running.minimum import review_take_over
 from vacnet.agent.long_running.replacing import Replacing
@@ -344,6 +345,9 @@ class Scheduler:
 
     def _review_long_running(self, now: float) -> None:
         for target in self.in_turn(one for one in self.targets.values() if one.has_long_running):
+            stops, due = review_leavers(target, now)
+            self.effects += stops
+            self.wake(due)
             look = Leaving(target, self.capacity, now)
             if asked := look.review():
                 self.effects += asked
@@ -510,9 +514,13 @@ class Scheduler:
             return None
         self.wake(self.next_choice_at)
         _pass_over(drawn, Rule.SHARE_OTHER)
-        self.choice = draws.by_share(drawn)
+        is_meant_for_them = any(one.demand.for_minimum or one.processors_kept for one in drawn)
+        self.choice = draws.by_share(drawn if is_meant_for_them else [*drawn, *draws.between_claims()])
         self.chosen_at = now
         chosen = self.deciding_for = self.targets[self.choice.chosen]
+        if chosen.claim.step is ClaimStep.CLAIMED:  # the room waits until it can claim again
+            self.next_choice_at = chosen.claim.due + self.pause
+            return None
         self._starts(now).claim_or_start(chosen)
         self.wake(now if chosen.claim.claimed_at is None else chosen.claim.due)
         return self.choice

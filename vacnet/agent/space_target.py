@@ -263,7 +263,14 @@ class SpaceTarget(msgspec.Struct):
         status = self.status
         is_doubted = now < self.local.self_check.doubted_until
         overflow = self.overflow and self.overflow.machines
-        return status.state, status.demand, status.jobs_set_aside, is_doubted, overflow
+        return (
+            status.state,
+            status.demand,
+            status.jobs_set_aside,
+            is_doubted,
+            overflow,
+            self.local.queue.is_cut_off,
+        )
 
     def _review_overflow(self, after_seconds: int, members: CountedMembers, now: float) -> float:
         """Work out what this factory may start if it is in reserve; return when that changes by itself."""
@@ -407,12 +414,14 @@ class SpaceTarget(msgspec.Struct):
         Until a target has had a stray, its proven machines excuse no nowork, and two noworks can close it. If
         a machine that started after them then finds work, the queue was not empty, and the back-off was a
         mistake. That is forgiven once: afterwards strays are known, and `machines_excusing` raises the
-        threshold.
+        threshold. So is a growing target's nowork, where growth is gentle and so takes long to repeat.
         """
         local = self.local
         number = status.window.number
         started_at = status.proof_started_at
         is_first_stray = started_at is not None and self._strays.note_proof(number, started_at, now)
+        if status.state is WindowState.GROWING and status.noworks and self._scale.weighs_evidence:
+            self._strays.note_nowork(number, now)
         if status.state is not WindowState.OPEN and not is_first_stray:
             return status
         if status.uncontradicted:

@@ -202,6 +202,18 @@ class DrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """The same in all orders for one range of hosts, which keep other drains. Older factories refuse it."""
 
 
+class ExecCommand(msgspec.Struct, frozen=True, kw_only=True):
+    """A command of `vacnet exec` that is running."""
+
+    target: str
+    program: str
+    """The first word of the command. Empty for a shell."""
+    pid: int
+    """The process ID of `vacnet exec`."""
+    since: float
+    """When it started."""
+
+
 class DrainState(Response, frozen=True, kw_only=True):
     """`GET /v1/drain`, and the response to a drain or undrain: why the host is draining, and what is left."""
 
@@ -237,6 +249,8 @@ class DrainState(Response, frozen=True, kw_only=True):
     """Epilogs that have failed and will be tried again; a drain does not wait for them."""
     earlier: str = ""
     """Earlier drains that are still active, because a command for a range of hosts has kept them."""
+    commands: tuple[ExecCommand, ...] = ()
+    """Commands of `vacnet exec` that are still running. A drain waits for them, and never stops them."""
 
 
 class UndrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):

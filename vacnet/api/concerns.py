@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+MORE_JOBS = "more-jobs"
 WAITS: Mapping[str, str] = {
     "no-report": "a new worker to report to the broker",
     "no-jobs": "a new worker to take a job",
     "health": "a new worker to pass its health check",
     "failed-jobs": "more results, because new workers have failed jobs",
     "first-jobs": "the first jobs of the new workers to end",
+    MORE_JOBS: "enough jobs to compare both versions",
 }
 FAULTS: Mapping[str, str] = {
     "no-report": "never report to the broker",

@@ -48,6 +48,7 @@ class Topic(enum.StrEnum):
     IMAGE_CHECK = "image-check"
     WAITING = "waiting"
     STARVED = "starved"
+    STANDSTILL = "standstill"
     MINIMUM = "minimum"
     PROLOGS = "prologs"
     EPILOGS = "epilogs"
@@ -124,6 +125,10 @@ CONDITIONS = (*TOPICS, *_OF_VETOES, *(one for one in HostCondition if one not in
 
 # --- the numbers that meanings quote -----------------------------------------------------------------------
 
+ENDING_SECONDS = 45.0
+"""How long a warning may outlast its cause. With the checks that notice this, that is less than a minute."""
+RETURNS_MIN, RETURNS_WITHIN_SECONDS = 2, 300.0
+"""A fault keeps returning once it has come back this often in a row, each time after a shorter pause."""
 NOT_MADE_SECONDS = 60.0
 """Retries wait this long only after failures that have lasted longer, which an admin should know about."""
 FAILING_STREAK = 4
@@ -133,11 +138,11 @@ FAILURES_IN_A_ROW = 6
 LEAVING_SECONDS, IDLE_LEAVING_SECONDS = 3600.0, 120.0
 """How long a worker may take to leave, and how long if its queue says that no job runs."""
 REPLACED_SHOWN_SECONDS = 600.0
-"""How long it is shown that a faulty worker was replaced: longer than between two checks of a monitor."""
+"""How long it is shown that workers keep being replaced: longer than a successor takes to turn faulty."""
 FAILED_JOBS_MIN, FAILED_JOBS_SHOWN_SECONDS = 10, 3600.0
 """How many jobs must fail in a row, and how long that is shown if no job follows."""
-UNHANDLED_SIGNAL_SECONDS, OUTDATED_SIGNAL_SECONDS = 86_400.0, 300.0
-"""How long a missing handler is shown, and how long if the target has changed. It does not mend itself."""
+UNHANDLED_SIGNAL_SECONDS = 86_400.0
+"""How long a missing handler is shown while the target stays as it is. It does not mend itself."""
 MEMORY_KILL_SECONDS = 3600.0
 """How long an OOM kill is shown. It may have been one unusual job."""
 UNTAKEN_SECONDS = 60.0
@@ -147,10 +152,8 @@ DRIFT_SECONDS = 60.0
 WAITING_SECONDS = 300.0
 MINIMUM_SECONDS = 120.0
 """Long enough to replace a worker whose host has failed."""
-RECOVERY_SECONDS = 60.0
-"""How long a target must work before its warning ends, so that the warning does not come and go."""
 UNPROVEN_RECOVERY_SECONDS = 600.0
-"""The same if its machines have only ceased to fail, as between two jobs."""
+"""How long a target's machines may be between two failures, if none proves work meanwhile."""
 USELESS_SECONDS = 7200.0
 """How long the machines of a target may neither find work nor report that there is none."""
 SETTLING_SECONDS = 600.0
@@ -160,7 +163,7 @@ STARTING_SECONDS = 3600.0
 DONE_SECONDS = 3600.0
 """Some payloads copy their logs away after their last message."""
 FAULT_SHOWN_SECONDS = 900.0
-"""How long a fault is shown after it was last logged. While it lasts, it is logged every ten minutes."""
+"""How long a failure is shown if nothing tells whether it is over."""
 HOST_STABLE_SECONDS = 21_600.0
 """After this time without a crash, the host counts as healthy. It is shorter than a day, for pools that are
 switched off each night."""
@@ -208,7 +211,7 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
             f"{count_in_words(FAILURES_IN_A_ROW)} machines on this host (more, if more are running) have "
             "failed after finding work; or no machine has done anything useful on this host for "
             f"{duration_in_words(USELESS_SECONDS)}. The warning ends "
-            f"{duration_in_words(RECOVERY_SECONDS)} after a machine proves work, or "
+            "within a minute after a machine proves work, or "
             f"{duration_in_words(UNPROVEN_RECOVERY_SECONDS)} after the last failure"
         ),
     ),
@@ -219,8 +222,8 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
     ),
     Topic.WORKERS: ConditionKind(
         Status.WARNING,
-        "a long-running worker is stuck, blocked, silent or unhealthy; after one was replaced, the warning "
-        f"stays for {duration_in_words(REPLACED_SHOWN_SECONDS)}",
+        "a long-running worker is stuck, blocked, silent or unhealthy; while replacing them does not help, "
+        f"the warning stays for {duration_in_words(REPLACED_SHOWN_SECONDS)}",
     ),
     Topic.JOBS: ConditionKind(
         Status.WARNING,
@@ -241,9 +244,9 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
     Topic.STOP_SIGNAL: ConditionKind(
         Status.WARNING,
         "a worker had no handler for its stop signal, which killed it or had no effect; the warning ends "
-        "when a worker of the target handles the signal on this host, or after "
-        f"{duration_in_words(UNHANDLED_SIGNAL_SECONDS)} ({duration_in_words(OUTDATED_SIGNAL_SECONDS)} if the "
-        "target was changed or restarted)",
+        "when a worker of the target handles the signal on this host, when the target is changed or "
+        f"restarted, or after {duration_in_words(UNHANDLED_SIGNAL_SECONDS)}. A worker that was evidently "
+        "still starting does not count",
     ),
     Topic.OOM_KILLS: ConditionKind(
         Status.WARNING,
@@ -260,7 +263,7 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
         (
             "a target's rollout has stopped, because the new machines fail or have no room, the image "
             "cannot be fetched for a restart, or the target's files cannot be read or keep changing. It also "
-            "warns if the new workers have failed all their jobs, but too few for a verdict"
+            "warns of failed jobs that were too few or too late to stop a rollout"
         ),
     ),
     Topic.WAITING: ConditionKind(
@@ -276,6 +279,13 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
         "a target of long-running workers has waiting jobs, but no worker; the warning begins after "
         f"{duration_in_words(WAITING_SECONDS)}, plus the longest wait for its turn if targets take turns. "
         "Holds, and problems of the target that another condition reports, do not cause this warning",
+    ),
+    Topic.STANDSTILL: ConditionKind(
+        Status.WARNING,
+        f"jobs are waiting, but none has begun or ended for {duration_in_words(WAITING_SECONDS)}, and no "
+        "worker is known to be busy; only a hold, a drain or a turn that `vacnet why` announces excuses "
+        "that. Workers that cannot report count as busy, unless the queue says that no job runs. A host "
+        "that reports `untaken`, `waiting` or `starved` for the target leaves this warning out",
     ),
     Topic.MINIMUM: ConditionKind(
         Status.WARNING,
@@ -301,8 +311,8 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
     ),
     Topic.FAULTS: ConditionKind(
         Status.WARNING,
-        "a task that vacnet regularly runs for its machines is failing; the warning ends "
-        f"{duration_in_words(FAULT_SHOWN_SECONDS)} after the last failure",
+        "a task that vacnet regularly runs for its machines is failing; a failure of a task that is not "
+        f"tried again is shown for {duration_in_words(FAULT_SHOWN_SECONDS)}",
     ),
     Topic.SNAPSHOTS: ConditionKind(
         Status.WARNING, "snapshots are not being saved, so the dashboard will not be able to show this time"
@@ -358,7 +368,7 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
     Topic.PROLOGS: ConditionKind(
         Status.WARNING,
         "a `prolog_command` fails, so its target is paused here; the warning ends when it succeeds, or "
-        f"{duration_in_words(FAULT_SHOWN_SECONDS)} after its last run",
+        "when the pause is over and no machine is needed",
     ),
     Topic.EPILOGS: ConditionKind(
         Status.WARNING,
@@ -377,7 +387,7 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
     Topic.LOG_DRIVER: ConditionKind(
         Status.WARNING,
         "Docker's log driver fails or its server hangs, so workers start without it; the warning ends "
-        f"{duration_in_words(FAULT_SHOWN_SECONDS)} after the last failure, once those workers have ended",
+        "when those workers have ended",
     ),
     Topic.VACQUERY: ConditionKind(
         Status.WARNING, "queries from Vac 3 commands and monitoring tools cannot be answered"

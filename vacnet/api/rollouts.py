@@ -56,6 +56,8 @@ class HostRollout(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it has the newest version of long-running workers, and is neither held nor drained."""
     machine: str = ""
     """The id of a new machine that shows the problem."""
+    awaits_jobs: bool = False
+    """Whether the new version has yet to run enough jobs for a comparison with the old one."""
 
 
 class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,7 +77,7 @@ class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
     problem_machine: str = ""
     """The id of a new machine on that factory whose output may explain `problem`."""
     waits_for: str = ""
-    """What keeps a new worker on trial, as in the target's `rollout`."""
+    """What the rollout waits for, as in the target's `rollout`."""
     left_on: tuple[str, ...] = ()
     """Factories that have its workers or spare machines, but are absent or too old to replace them."""
     lacks_task_events: bool = False

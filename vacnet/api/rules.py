@@ -36,6 +36,7 @@ class Rule(enum.StrEnum):
     CLOUD_UNFIT = "cloud.unfit"
     CVMFS_AWAY = "cvmfs.away"
     CREDENTIALS_AWAY = "credentials.away"
+    QUEUE_AWAY = "queue.away"
     TARGET_NOT_MADE = "target.not-made"
     LOCAL_SUSPECT = "local.suspect"
     LOCAL_BACK_OFF = "local.back-off"
@@ -162,6 +163,9 @@ ADVICE: Mapping[str, Advice] = {
     Rule.CLOUD_UNFIT: Advice("this factory cannot run its machines"),
     Rule.CVMFS_AWAY: Advice(NO_START),
     Rule.CREDENTIALS_AWAY: Advice(NO_START),
+    Rule.QUEUE_AWAY: Advice(
+        "no workers start on this host for now", "run `vacnet config check` on this host"
+    ),
     Rule.TARGET_NOT_MADE: Advice(NO_START, "`vacnet events --target {target}` lists previous attempts"),
     Rule.LOCAL_SUSPECT: Advice(NO_START, _SEE_LOGS),
     Rule.LOCAL_BACK_OFF: Advice(NO_START, _SEE_LOGS),

@@ -76,7 +76,7 @@ class RolloutState(msgspec.Struct, frozen=True, kw_only=True):
     fault: str = ""
     """Why it has stopped although the new workers run: `no-report`, `no-jobs`, `health` or `failed-jobs`."""
     waits_for: str = ""
-    """What keeps a new worker on trial: one of the same words, or `first-jobs` while those have not ended."""
+    """What it waits for: one of the same words, `first-jobs` to end, or `more-jobs` to compare versions."""
 
     def __str__(self) -> str:
         outdated = plural(self.outdated, "outdated machine")

@@ -57,6 +57,11 @@ class Command(msgspec.Struct, frozen=True):
                     return self.words[end:]
         return None
 
+    def number_in(self, word: str) -> int | None:
+        """Return the whole number that a word is, or that its variables make of it; None if there is none."""
+        filled = expand(word, self.variables) if _can_fill_in(word, self.variables) else ""
+        return int(filled) if re.fullmatch("[0-9]{1,15}", filled) else None
+
     def is_subcommand(self, at: int) -> bool:
         """Return whether a word may belong to another program, as `rq` does in `flask rq worker`."""
         return at > 0 and "/" not in self.words[at] and not _BEFORE_PROGRAM.fullmatch(self.words[at - 1])

@@ -19,6 +19,7 @@ import msgspec
 from vacnet.config.contradictions import MIN_AND_MAX, PROGRAM_OPTIONS, find_contradictions
 from vacnet.config.engines import Model
 from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.grace import with_grace_for_worker
 from vacnet.config.long_running import with_long_running_defaults
 from vacnet.config.model import Target
 from vacnet.config.options import OPTIONS
@@ -154,7 +155,7 @@ def build_target(
     fields = {OPTIONS[option].field: value for option, value in _complete(values).items()}
     fields["host_gives"] = frozenset(field for key, field in _FROM_FACTORY.items() if key not in places)
     target = Target(name=name, origin=str(section), places=MappingProxyType(dict(places)), **fields)  # type: ignore[arg-type] # each was converted by its option's check
-    target = with_long_running_defaults(target, values)
+    target = with_grace_for_worker(with_long_running_defaults(target, values), values)
     found = find_contradictions(target, may_run_processes=may_run_processes, from_pipe=from_pipe)
     return target, tuple(
         Contradiction(

@@ -10,6 +10,7 @@ from types import MappingProxyType
 from typing import Annotated
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.config import patterns, program, values
 from vacnet.config.digest import changed_fields, content_digest
@@ -68,6 +69,7 @@ DAY_SECONDS = 86400
 USER_DATA_OPTIONS = named_values(values.secret_text(1 << 16))
 USER_DATA_FILES = named_values(patterns.SITE_FILE)
 MODEL_CHOICE = choice(Model, MODEL_ALIASES)
+_GRACE_SECONDS = 30
 _SECONDS = integer(0, DAY_SECONDS)
 _WALLCLOCK = at_least(60, 366 * DAY_SECONDS)
 _LIMIT = integer(0, 1_000_000)
@@ -200,7 +202,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     sandbox: Annotated[str, Setting(or_empty(SANDBOX))] = ""
     """The sandbox for this target's processes. The default is the `sandbox` in `[runtimes.process]`, where
     the values are explained."""
-    grace_seconds: Annotated[int, Setting(integer(0, 3600), pipe=integer(0, 300))] = 30
+    grace_seconds: Annotated[int, Setting(integer(0, 3600), pipe=integer(0, 300), follows="command")] = (
+        _GRACE_SECONDS
+    )
     """When vacnet stops a machine, the machine has this long to exit before it is killed."""
     max_wallclock_seconds: Annotated[int, Setting(_WALLCLOCK, pipe=True, follows="min_wallclock_seconds")] = (
         86400
@@ -284,7 +288,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     the whole space, and never give way to other targets. Without `queue` or `work_command`, exactly this many
     run."""
     max_machines_running: Annotated[int, Setting(_LIMIT)] = 0
-    """The maximum number of the target's machines in the whole space. 0 means no limit."""
+    """The maximum number of the target's machines in the whole space. 0 means no limit. A split network may
+    exceed it."""
     max_processors_running: Annotated[int, Setting(_LIMIT)] = 0
     """The maximum number of processors that the target uses in the whole space. 0 means no limit."""
     max_machines_per_factory: Annotated[int, Setting(_LIMIT)] = 0
@@ -421,6 +426,11 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         return self.network.removeprefix(DOCKER_NETWORK) if self.network.startswith(DOCKER_NETWORK) else ""
 
     @property
+    def plain_grace_seconds(self) -> int:
+        """Its `grace_seconds` without what its command adds (`grace.py`), which only puts off a kill."""
+        return _GRACE_SECONDS if self.places and "grace_seconds" not in self.places else self.grace_seconds
+
+    @property
     def gets_one_signal(self) -> bool:
         """Whether only the main process of a machine is asked to end, and only once."""
         return self.is_long_running or self.runs_as_is
@@ -477,7 +487,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         Values that come from the host are ignored. So is `target_share`, which is sent together with the
         digest. Options with their built-in value are left out; see `changed_fields`.
         """
-        fields = changed_fields(self, _NOT_IN_DIGEST | self.host_gives)
+        ignored = _NOT_IN_DIGEST | self.host_gives
+        fields = changed_fields(replace(self, grace_seconds=self.plain_grace_seconds), ignored)
         return content_digest(b"vacnet-target", program.for_digest(fields))
 
 

@@ -56,7 +56,7 @@ ALIKE_MAX = 2
 """More hosts than this with the same status share one line."""
 EXPLAINED = frozenset(FactoryFlag) - {FactoryFlag.DRAINING, FactoryFlag.SETTLING}
 """Flags for which a host also reports a condition, which says more."""
-OF_TARGETS = (Topic.UNTAKEN, Topic.WAITING, Topic.STARVED, Topic.MINIMUM)
+OF_TARGETS = (Topic.UNTAKEN, Topic.WAITING, Topic.STARVED, Topic.STANDSTILL, Topic.MINIMUM)
 """Conditions that are about a target's queue or workers, whichever hosts report them."""
 WHO_WIDTH_MAX = 20
 

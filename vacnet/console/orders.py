@@ -14,7 +14,7 @@ from typing import Literal
 import msgspec
 
 from vacnet import quantities
-from vacnet.api.answers import DrainState, HoldState, SpaceState, WakeResult, WakeState
+from vacnet.api.answers import DrainState, ExecCommand, HoldState, SpaceState, WakeResult, WakeState
 from vacnet.api.space import FactoryState
 from vacnet.console import model
 from vacnet.console.model import clean
@@ -30,8 +30,8 @@ _UNTIL_KNOWN = (
 
 
 def is_over(state: DrainState) -> bool:
-    """Return whether a drain is over: all engines have answered, no machine is left, and no epilog runs."""
-    return not (state.left or state.unknown or state.epilogs_running)
+    """Return whether a drain is over: all engines have answered, and no machine, epilog or command runs."""
+    return not (state.left or state.unknown or state.epilogs_running or state.commands)
 
 
 def left(state: DrainState) -> str:
@@ -44,10 +44,16 @@ def left(state: DrainState) -> str:
         parts.append(f"{quantities.plural(len(state.left), 'machine')} left{names}{until}")
     if state.epilogs_running:
         parts.append(f"{quantities.plural(state.epilogs_running, 'epilog')} running")
+    parts += (_running(command, state.time) for command in state.commands)
     if state.unknown:
-        what = "anything else" if state.left else "anything"
+        what = "anything else" if parts else "anything"
         parts.append(f"cannot tell whether {what} is running: {clean(state.unknown)}; {_UNTIL_KNOWN}")
     return "; ".join(parts) or "nothing is running"
+
+
+def _running(command: ExecCommand, now: float) -> str:
+    what = f"{clean(command.program) or 'a shell'}, since {_format_time(command.since, now)}"
+    return f"`vacnet exec {clean(command.target)}` is running as process {command.pid} ({what})"
 
 
 def _format_time(at: float, now: float) -> str:

@@ -131,15 +131,15 @@ STRAY_WINDOWS = 2
 
 
 class Strays(msgspec.Struct):
-    """Whether an open target is known to have machines that find no work although there is some."""
+    """Whether a target is known to have machines that find no work although there is some."""
 
     _nowork_at: float = math.inf
-    """When a nowork of the open target was first seen, if no later machine has found work since."""
+    """When a nowork was first seen, if no later machine has found work since."""
     _window_number: int = 0
     _until: float = -math.inf
 
     def note_nowork(self, window_number: int, now: float) -> None:
-        """Note that the open target has a nowork."""
+        """Note that a growing or open target has a nowork."""
         if window_number != self._window_number or math.isinf(self._nowork_at):
             self._window_number = window_number
             self._nowork_at = now

@@ -47,7 +47,8 @@ class Demand(msgspec.Struct, frozen=True, gc=False):
     for_minimum: int = 0
     """How many of the wanted machines `min_machines_running` needs."""
     lost: int = 0
-    """Workers on silent hosts that no longer count towards the caps, so that the minimum can start."""
+    processors_lost: int = 0
+    """Lost workers that no longer count towards the caps, and their processors."""
     set_aside: int = 0
     """Waiting jobs that long-running workers do not take."""
     stands_still: bool = False

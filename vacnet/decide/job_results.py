@@ -24,7 +24,7 @@ ROUNDS_EXCUSED = 2
 """One side may be seen to suffer first when an outage begins, and last when it ends."""
 RECENT_ROUNDS = 3
 SURE = 12.0
-"""By chance, `_surprise` reaches this about once in a million times."""
+"""By chance, `surprise` reaches this about once in a million times."""
 LIKELY = 3.0
 """And this about once in 100."""
 MARGIN = 0.05
@@ -101,9 +101,9 @@ class Comparison(msgspec.Struct):
             self._open = Round()
             self._opened_at = now
             by_excess = sorted(self._rounds, key=lambda one: one.new.failed - one.expected)
-            surprise = _surprise(by_excess[:-ROUNDS_EXCUSED])
-            self.is_worse = surprise >= SURE
-            self._may_be_worse = surprise >= LIKELY
+            strength = surprise(by_excess[:-ROUNDS_EXCUSED])
+            self.is_worse = strength >= SURE
+            self._may_be_worse = strength >= LIKELY
 
     @property
     def _recent(self) -> list[Round]:
@@ -115,7 +115,7 @@ class Comparison(msgspec.Struct):
 
     @property
     def may_be_worse(self) -> bool:
-        return self._may_be_worse or _surprise(self._recent) >= LIKELY
+        return self._may_be_worse or surprise(self._recent) >= LIKELY
 
     @property
     def old_mostly_fail(self) -> bool:
@@ -139,7 +139,7 @@ class Comparison(msgspec.Struct):
         )
 
 
-def _surprise(rounds: Sequence[Round]) -> float:
+def surprise(rounds: Sequence[Round]) -> float:
     """Return the log-likelihood ratio of a G-test for more failures in new workers; 0 within the margin.
 
     It says how much better two rates of failure explain the results than one pooled rate does. The old

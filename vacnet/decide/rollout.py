@@ -49,6 +49,7 @@ class Replacement(msgspec.Struct, frozen=True):
     """Whether a command waits for a successor, even if there is nothing to replace."""
     succeeded: int = 0
     fault: Concern = Concern.NONE
+    awaits_jobs: bool = False
 
     def plus(self, rows: Collection[Rollout]) -> Replacement:
         if all(row == NO_ROLLOUT for row in rows):  # each decision adds up those of all targets
@@ -68,6 +69,7 @@ class Replacement(msgspec.Struct, frozen=True):
             has_lasted=self.has_lasted or any(row.has_lasted for row in rows),
             succeeded=self.succeeded + sum([row.succeeded for row in rows]),
             fault=max([self.fault, *(row.fault for row in rows)]),
+            awaits_jobs=self.awaits_jobs or any(row.awaits_jobs for row in rows),
         )
 
     @property

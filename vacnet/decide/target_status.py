@@ -87,6 +87,11 @@ class Sums(NamedTuple):
     workers_occupied: int = 0
     jobs_running: int = 0
     machines_silent: int = 0
+    processors_silent: int = 0
+    work_silent: float = 0.0
+    machines_lost: int = 0
+    processors_lost: int = 0
+    work_lost: float = 0.0
     machines_waiting: int = 0
     proven_earlier: int = 0
     hosts_waiting: int = 0
@@ -255,7 +260,6 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         work += taken * report.weight
         if report.keeps_tickets and (row.proofs or row.noworks or row.uncontradicted):
             counted.append(report)
-    silent = [report for report in reports if not report.live]
     waiting = [report.row for report in reports if report.row.machines_waiting and report.live]
     counted = [report for report in counted if report.row.window.identity == identity]
     return Sums(
@@ -275,12 +279,12 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         launched=starts,
         jobs_unproven=jobs,
         jobs_doubted=doubted,
-        machines_silent=sum([one.row.machines_running + one.row.machines_starting for one in silent]),
         machines_waiting=sum(row.machines_waiting for row in waiting),
         proven_earlier=proven_earlier,
         hosts_waiting=len(waiting),
         proven_beside_waiting=sum(row.proven_running for row in waiting),
         **_sums_of_workers(reports),
+        **_sums_in_doubt(reports),
     )
 
 
@@ -293,6 +297,23 @@ def _sums_of_workers(reports: Collection[TargetReport]) -> dict[str, int]:
         "workers_reporting": sum([one.reporting for one in workers]),
         "workers_occupied": sum([one.occupied for one in workers]),
         "jobs_running": sum([one.jobs_running for one in workers]),
+    }
+
+
+def _sums_in_doubt(reports: Collection[TargetReport]) -> dict[str, Any]:
+    """Add up the machines of silent factories, and the lost workers of live ones."""
+    if not (in_doubt := [one for one in reports if one.row.lost or not one.live]):
+        return {}
+    silent = [(one.row, one.weight) for one in in_doubt if not one.live]
+    sizes = [(row.processors_running + row.processors_starting, weight) for row, weight in silent]
+    lost = [(one.row.lost, one.weight) for one in in_doubt if one.live and one.row.lost]
+    return {
+        "machines_silent": sum(row.machines_running + row.machines_starting for row, _ in silent),
+        "processors_silent": sum(processors for processors, _ in sizes),
+        "work_silent": sum(processors * weight for processors, weight in sizes),
+        "machines_lost": sum(one.machines for one, _ in lost),
+        "processors_lost": sum(one.processors for one, _ in lost),
+        "work_lost": sum(one.processors * weight for one, weight in lost),
     }
 
 
@@ -442,7 +463,13 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     jobs_running: int = 0
     """What those workers say about themselves: see `Workers`."""
     machines_silent: int = 0
-    """The running and starting machines of factories that are not live."""
+    processors_silent: int = 0
+    work_silent: float = 0.0
+    """The running and starting machines of factories that are not live, and what they use."""
+    machines_lost: int = 0
+    processors_lost: int = 0
+    work_lost: float = 0.0
+    """The same for the `Lost` workers of live factories."""
     jobs_set_aside: int = 0
     """The part of the count that machines could not take."""
     machines_waiting: int = 0

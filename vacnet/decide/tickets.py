@@ -167,7 +167,7 @@ def processors_left(status: TargetStatus, claims: Iterable[Claim]) -> int:
     if not (most := status.target.max_processors_running):
         return NO_CAP
     uncounted = sum(one.processors for one in status.claims) - sum(one.processors for one in claims)
-    return most - status.processors + uncounted + status.demand.lost * status.target.min_processors
+    return most - status.processors + uncounted + status.demand.processors_lost
 
 
 def is_capped(target: Target) -> bool:

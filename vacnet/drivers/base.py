@@ -293,7 +293,8 @@ class FailureLog:
             yield
         except Exception as error:  # noqa: BLE001 (a bug in one round must not end the later ones)
             reason = f"{type(error).__name__}: {error}"
-            if self._throttle.is_due(doing, reason, time.monotonic()):
-                log.warning("engine.round-failed", engine=self._engine, doing=doing, error=reason)
+            # Health follows the repeats too, so that its warning ends when they do.
+            write = log.warning if self._throttle.is_due(doing, reason, time.monotonic()) else log.debug
+            write("engine.round-failed", engine=self._engine, doing=doing, error=reason)
         else:
             self._throttle.forget(doing)

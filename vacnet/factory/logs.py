@@ -15,6 +15,7 @@ import os
 import select
 import sys
 from collections.abc import Iterable, Mapping, MutableMapping
+from functools import partial
 from typing import Literal, TextIO, cast
 
 import structlog
@@ -39,13 +40,13 @@ _RENAMED_FIELDS = {"event": "what", "level": "degree", "timestamp": "time"}
 def set_up(form: Form, stream: TextIO | None = None) -> None:
     """Write all log lines to `stream` (by default stderr) in this form."""
     out = LogStream(stream or sys.stderr)
+    level = LEVELS.get(os.environ.get(LEVEL_VARIABLE, "").lower(), logging.INFO)
     structlog.configure(
-        wrapper_class=structlog.make_filtering_bound_logger(
-            LEVELS.get(os.environ.get(LEVEL_VARIABLE, "").lower(), logging.INFO)
-        ),
+        wrapper_class=structlog.make_filtering_bound_logger(logging.DEBUG),
         processors=[
             _shorten,
             note_fault,
+            partial(_drop_below, level),
             out.add_lost_count,
             structlog.processors.add_log_level,
             *(_as_json() if form == "json" else _as_text(out)),
@@ -145,6 +146,14 @@ def _as_json() -> list[Processor]:
         structlog.processors.format_exc_info,
         structlog.processors.JSONRenderer(default=str),
     ]
+
+
+def _drop_below(
+    level: int, _logger: WrappedLogger, method: str, line: MutableMapping[str, object]
+) -> MutableMapping[str, object]:
+    if LEVELS.get(method, logging.ERROR) < level:
+        raise structlog.DropEvent
+    return line
 
 
 def _shorten(

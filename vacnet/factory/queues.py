@@ -1,7 +1,7 @@
 """Asks queues for the agent, and warns of a `queue` or `work_command` that fails.
 
 A queue is asked every few seconds, so a warning is not renewed for each failure, and the warning of one
-that fails now and then does not come and go.
+that keeps failing now and then does not come and go.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import msgspec
 
 from vacnet.agent.events import AskQueue, QueueAnswered, QueueChanged, QueueEvent, QueueNews
 from vacnet.agent.queues.asking import RETRY_SECONDS
-from vacnet.api.conditions import TargetProblem, Topic
+from vacnet.api.conditions import ENDING_SECONDS, TargetProblem, Topic
 from vacnet.brokers.command import JobCounter
 from vacnet.brokers.counter import QueueCounter
 from vacnet.brokers.counts import Count
@@ -25,27 +25,30 @@ from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
+from vacnet.view.recurrence import REMEDY, Recurrence
 
 CHECK_SECONDS = 5.0
 GATHER_SECONDS = 0.002
 KEEP_PERIODS = 3
 """A connection is kept for this many times `work_seconds` after a question."""
 QUIET_SECONDS = 600.0
-"""How long a warning keeps its words, and how long a queue that failed again soon must work to end it."""
+"""How long a warning keeps its words, unless the kind of failure changes."""
 
 
 class _Failure(msgspec.Struct):
     """The last failure of one target's queue."""
 
     source: Queue | str
-    problem: Problem
+    problem: TargetProblem
     worded_at: float
-    is_repeated: bool = False
-    """Whether it worked in between."""
-    works_since: float = math.inf
+    course: Recurrence = msgspec.field(default_factory=Recurrence)
 
-    def is_shown(self, now: float) -> bool:
-        return now < self.works_since + (QUIET_SECONDS if self.is_repeated else 0.0)
+    def warning(self, now: float) -> Problem | None:
+        if self.course.keeps_returning(now):
+            name = self.problem.target
+            text = f"the polls of {name}'s queue keep failing now and then"
+            return TargetProblem("queue.keeps-failing", text, REMEDY, target=name)
+        return self.problem if self.course.fails else None
 
 
 class _Connection(msgspec.Struct):
@@ -113,9 +116,7 @@ class QueueAsker:
 
     def _announce(self, name: str) -> None:
         failure = self._failures.get(name)
-        self._news.put_nowait(
-            QueueChanged(name, is_back=failure is not None and failure.works_since == math.inf)
-        )
+        self._news.put_nowait(QueueChanged(name, is_back=failure is not None and failure.course.fails))
 
     async def _disconnect(self, now: float) -> None:
         """Close the connections that are no longer needed, usually because another factory asks."""
@@ -136,7 +137,7 @@ class QueueAsker:
                 name, count.waiting, count.running, count.has_moved, count.oldest_seconds, count.counters
             )
             if failure := self._failures.get(name):
-                failure.works_since = min(failure.works_since, self._clock())
+                failure.course.note(self._clock(), fails=False)
         self._news.put_nowait(answer)
 
     async def _deliver_news(self) -> None:
@@ -148,18 +149,17 @@ class QueueAsker:
             self._review()
             self._tell(QueueNews(tuple(news)))
 
-    def _note_failure(self, name: str, source: Queue | str, problem: Problem) -> None:
+    def _note_failure(self, name: str, source: Queue | str, problem: TargetProblem) -> None:
         self.failure_counts[name] += 1
         now = self._clock()
         failure = self._failures.get(name)
         if failure is None or failure.source != source:
-            self._failures[name] = _Failure(source, problem, now)
-            return
-        if now >= failure.worded_at + QUIET_SECONDS or not failure.is_shown(now):
+            failure = self._failures[name] = _Failure(source, problem, now)
+        quiet_seconds = QUIET_SECONDS if problem.code == failure.problem.code else ENDING_SECONDS
+        if now >= failure.worded_at + quiet_seconds or not failure.course.fails:
             failure.problem = problem
             failure.worded_at = now
-        failure.is_repeated |= failure.works_since <= now
-        failure.works_since = math.inf
+        failure.course.note(now, fails=True)
 
     async def _review_regularly(self) -> None:
         while True:
@@ -174,9 +174,9 @@ class QueueAsker:
         self._failures = {
             name: failure
             for name, failure in self._failures.items()
-            if sources.get(name) == failure.source and now < failure.works_since + QUIET_SECONDS
+            if sources.get(name) == failure.source and not failure.course.is_forgotten(now)
         }
-        failures = [one.problem for one in self._failures.values() if one.is_shown(now)]
+        failures = [problem for one in self._failures.values() if (problem := one.warning(now))]
         at_other_addresses = [
             _of_target(name, problem)
             for name, connection in self._connections.items()

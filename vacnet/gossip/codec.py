@@ -34,6 +34,7 @@ from vacnet.gossip.wire_rows import (
     WireFactory,
     WireHold,
     WireJobs,
+    WireLost,
     WirePilots,
     WireReplaced,
     WireShared,
@@ -42,7 +43,7 @@ from vacnet.gossip.wire_rows import (
     WireWindow,
     WireWorkers,
 )
-from vacnet.gossip.worker_rows import Jobs, Replaced, Workers
+from vacnet.gossip.worker_rows import Jobs, Lost, Replaced, Workers
 
 MIB = 1 << 20
 ASKS_LAST, DOUBTED, MOVED, RUNS_VERSION, WANTS_TRIAL = 1, 2, 4, 8, 16
@@ -158,6 +159,10 @@ def _workers_to_wire(workers: Workers) -> WireWorkers:
     return WireWorkers(clamp(count, most), clamp(processors), *(clamp(one, most) for one in reported))
 
 
+def _lost_to_wire(lost: Lost) -> WireLost:
+    return WireLost(clamp(lost.machines, constants.CODE_MAX), clamp(lost.processors))
+
+
 def _jobs_to_wire(jobs: Jobs) -> WireJobs:
     numbers = jobs.done_per_minute, jobs.failed_per_minute, jobs.failed_per_hour, jobs.oldest_seconds
     done, failed, failed_per_hour, oldest = (None if one is None else clamp(one) for one in numbers)
@@ -224,6 +229,7 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         rollout=rollout_to_wire(row.rollout),
         settings_version=clamp(row.version) or None,
         pilots=_pilots_to_wire(row),
+        lost=None if row.lost is None else _lost_to_wire(row.lost),
     )
     return _add_queue_to_wire(wire, row, now)
 
@@ -302,6 +308,7 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         empty_cpu_seconds=pilots.empty_cpu / 10,
         machines_waiting=pilots.machines_waiting,
         proven_earlier=pilots.proven_earlier,
+        lost=None if wire.lost is None else Lost(**asdict(wire.lost)),
     )
     return _add_queue_to_row(row, wire, now)
 

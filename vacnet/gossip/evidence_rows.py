@@ -35,6 +35,10 @@ class Attempts(msgspec.Struct, frozen=True, gc=False):
     succeeded: int = 0
     failed: int = 0
 
+    @classmethod
+    def of_ended(cls, succeeded: int, failed: int) -> Attempts:
+        return cls(succeeded + failed, succeeded, failed)
+
     def __add__(self, other: Attempts) -> Attempts:
         return Attempts(
             self.begun + other.begun, self.succeeded + other.succeeded, self.failed + other.failed
@@ -81,3 +85,5 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     old_workers: OldWorkers = OldWorkers()
     has_worked: bool = False
     """Whether a job has succeeded in a successor, or has ended if the results are unknown."""
+    record: Attempts = Attempts()
+    """No counter, but the last jobs that the version before has ended here."""

@@ -32,7 +32,10 @@ def rollout_from_wire(wire: WireRollout | None) -> Rollout:
 def _evidence_to_wire(evidence: Evidence) -> WireEvidence:
     counters = (*astuple(evidence.new), *astuple(evidence.old), evidence.old_jobs)
     workers = convert(list(_within_bounds(asdict(evidence.old_workers)).values()), WireOldWorkers)
-    return convert([*(min(one, U32_MAX) for one in counters), workers, evidence.has_worked], WireEvidence)
+    record = (min(one, U32_MAX) for one in (evidence.record.succeeded, evidence.record.failed))
+    return convert(
+        [*(min(one, U32_MAX) for one in counters), workers, evidence.has_worked, *record], WireEvidence
+    )
 
 
 def _evidence_from_wire(wire: WireEvidence) -> Evidence:
@@ -42,6 +45,7 @@ def _evidence_from_wire(wire: WireEvidence) -> Evidence:
         old_jobs=wire.old_jobs,
         old_workers=OldWorkers(**asdict(wire.old_workers)),
         has_worked=wire.has_worked,
+        record=Attempts.of_ended(wire.record_succeeded, wire.record_failed),
     )
 
 

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from vacnet.gossip.evidence_rows import Concern, Evidence
 from vacnet.gossip.messages import Address
-from vacnet.gossip.worker_rows import Jobs, Replaced, Workers
+from vacnet.gossip.worker_rows import Jobs, Lost, Replaced, Workers
 
 TICKETS = 64
 """Tickets in a window, one for each bit of a word. After them, the target is open."""
@@ -300,6 +300,8 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     waits_for: Concern = Concern.NONE
     """What keeps a successor on trial here beyond `fizzle_seconds`."""
     evidence: Evidence | None = None
+    awaits_jobs: bool = False
+    """Whether the new version has yet to run enough jobs for a comparison with the old one's record."""
 
 
 NO_ROLLOUT = Rollout()
@@ -415,6 +417,8 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Unproven machines that are idle at an age at which others have shown their work."""
     proven_earlier: int = 0
     """The part of `proven_running` that was started in earlier windows."""
+    lost: Lost | None = None
+    """None if there are none."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):

@@ -86,6 +86,8 @@ class WireEvidence(Struct, array_like=True, frozen=True, gc=False):
     old_jobs: U32
     old_workers: WireOldWorkers
     has_worked: bool
+    record_succeeded: U32 = 0
+    record_failed: U32 = 0
 
 
 class WireRollout(Struct, array_like=True, frozen=True, gc=False):
@@ -110,6 +112,7 @@ class WireRollout(Struct, array_like=True, frozen=True, gc=False):
     fault: U7 = 0
     waits_for: U7 = 0
     evidence: WireEvidence | None = None
+    awaits_jobs: bool = False
 
 
 class WireWorkers(Struct, array_like=True, frozen=True, gc=False):
@@ -122,6 +125,13 @@ class WireWorkers(Struct, array_like=True, frozen=True, gc=False):
     occupied: U16 = 0
     slots_occupied: U16 = 0
     faulty: U16 = 0
+
+
+class WireLost(Struct, array_like=True, frozen=True, gc=False):
+    """`Lost` on the wire."""
+
+    machines: U16
+    processors: U32
 
 
 class WireJobs(Struct, array_like=True, frozen=True, gc=False):
@@ -211,6 +221,7 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     replaced_age: Age | None = None
     settings_version: U32 | None = None
     pilots: WirePilots | None = None
+    lost: WireLost | None = None
 
 
 class WireCondition(Struct, array_like=True, frozen=True):

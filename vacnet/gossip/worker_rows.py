@@ -21,6 +21,13 @@ class Workers(msgspec.Struct, frozen=True, gc=False):
     """Those that are stuck or unhealthy, and that this host could replace."""
 
 
+class Lost(msgspec.Struct, frozen=True, gc=False):
+    """A host's workers that were asked to leave as faulty, and have outlasted their grace."""
+
+    machines: int
+    processors: int
+
+
 class Jobs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """How jobs are getting on; None where that is unknown. A change waits for the next heartbeat."""
 

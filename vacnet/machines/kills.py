@@ -2,6 +2,9 @@
 
 Each is an event, and the last of each kind is kept in the record for `vacnet health`. The agent is not told,
 because a back-off would also stop the jobs that do succeed.
+
+A worker that starts slowly has no handler yet either. So one that has never reported causes no warning if
+others of its revision report to their broker, or if the last one has handled the signal.
 """
 
 from __future__ import annotations
@@ -11,12 +14,7 @@ from contextlib import suppress
 
 import msgspec
 
-from vacnet.api.conditions import (
-    MEMORY_KILL_SECONDS,
-    OUTDATED_SIGNAL_SECONDS,
-    UNHANDLED_SIGNAL_SECONDS,
-    TargetProblem,
-)
+from vacnet.api.conditions import ENDING_SECONDS, MEMORY_KILL_SECONDS, UNHANDLED_SIGNAL_SECONDS, TargetProblem
 from vacnet.config.model import Target
 from vacnet.machines.driver import Reaction, StopSignal
 from vacnet.machines.machine import Machine, MachineContext
@@ -33,6 +31,7 @@ class Kill(msgspec.Struct, frozen=True):
     wall: float
     revision: bytes
     stop_signal: str
+    had_reported: bool = True
 
 
 class Saved(msgspec.Struct):
@@ -44,6 +43,8 @@ class Saved(msgspec.Struct):
     """By target and revision, because machines of several revisions run during a rollout."""
     counted: dict[str, int] = msgspec.field(default_factory=dict)
     """By machine id, the OOM kills that were reported."""
+    handled: dict[str, tuple[bytes, str]] = msgspec.field(default_factory=dict)
+    """By target, the revision and stop signal of the last worker that was signalled, if it had a handler."""
 
 
 class Kills:
@@ -54,6 +55,8 @@ class Kills:
         self._saved = Saved()
         self._signals: dict[str, StopSignal] = {}
         """By machine id, what was noted already."""
+        self._reported: set[str] = set()
+        """The UUIDs of the unfinished workers that have reported to their broker."""
 
     async def load(self, unfinished: Container[str]) -> None:
         with suppress(msgspec.DecodeError):  # there is none, or another version of vacnet wrote it
@@ -67,21 +70,35 @@ class Kills:
         if machine.outcome:
             self._signals.pop(machine.spec.id, None)
             self._saved.counted.pop(machine.spec.id, None)
+            self._reported.discard(machine.spec.uuid)
+
+    def note_report(self, uuid: str, target: Target) -> None:
+        """Note that an unfinished worker has reported. `target` is its own definition."""
+        self._reported.add(uuid)
+        kill = self._saved.signal.get(target.name)
+        if kill and not kill.had_reported and kill.revision == target.revision:
+            del self._saved.signal[target.name]
+            self._save()
 
     def _note_signal(self, machine: Machine) -> None:
         spec = machine.spec
         sent = machine.stop_signal
         if sent is None or sent == self._signals.get(spec.id):
             return
+        name = spec.target.name
+        version = spec.target.revision, spec.target.stop_signal
         if sent.reaction is Reaction.HANDLED:
             self._signals[spec.id] = sent
-            if self._saved.signal.pop(spec.target.name, None):
+            if self._saved.signal.pop(name, None) or self._saved.handled.get(name) != version:
+                self._saved.handled[name] = version
                 self._save()
         elif machine.lacks_handler(self._context.clock.boottime()):
             self._signals[spec.id] = sent
-            problem = _signal_problem(spec.target.name, sent)
+            problem = _signal_problem(name, sent)
             self._context.log_event("machine.no-handler", machine, warning=True, why=str(problem))
-            self._saved.signal[spec.target.name] = self._kill(machine, problem)
+            kill = self._kill(machine, problem)
+            if self._saved.handled.pop(name, None) != version or kill.had_reported:
+                self._saved.signal[name] = kill
             self._save()
 
     def _note_memory(self, machine: Machine) -> None:
@@ -98,7 +115,8 @@ class Kills:
 
     def _kill(self, machine: Machine, problem: TargetProblem) -> Kill:
         target = machine.spec.target
-        return Kill(problem, self._context.clock.wall(), target.revision, target.stop_signal)
+        had_reported = machine.spec.uuid in self._reported
+        return Kill(problem, self._context.clock.wall(), target.revision, target.stop_signal, had_reported)
 
     def _save(self) -> None:
         self._context.record.save_text(NOTE, msgspec.json.encode(self._saved).decode())
@@ -108,7 +126,7 @@ class Kills:
         for name, kill in self._saved.signal.items():
             if target := targets.get(name):
                 is_current = (kill.revision, kill.stop_signal) == (target.revision, target.stop_signal)
-                if self._age(kill) < (UNHANDLED_SIGNAL_SECONDS if is_current else OUTDATED_SIGNAL_SECONDS):
+                if self._age(kill) < (UNHANDLED_SIGNAL_SECONDS if is_current else ENDING_SECONDS):
                     yield kill.problem
 
     def memory_problems(self, targets: Mapping[str, Target]) -> Iterator[TargetProblem]:

@@ -14,6 +14,7 @@ from itertools import count
 from pathlib import Path
 
 import msgspec
+import structlog
 from msgspec.structs import replace
 
 from vacnet.agent.events import Event as AgentEvent
@@ -506,4 +507,7 @@ class MachineContext(msgspec.Struct, kw_only=True):
 
     def is_warning_due(self, name: str, machine_id: str, fields: dict[str, str]) -> bool:
         """Whether a warning is new, or its last repetition was ten minutes ago. It then counts as given."""
-        return self._throttle.is_due((name, machine_id), fields, self.clock.boottime())
+        if self._throttle.is_due((name, machine_id), fields, self.clock.boottime()):
+            return True
+        structlog.get_logger().debug(name, **{"id": machine_id, **fields})  # health sees that it lasts
+        return False

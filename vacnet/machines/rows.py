@@ -126,6 +126,7 @@ def describe_unfinished(machine: Machine) -> RestoredMachine:
         over=machine.end_seen,
         silent=machine.silent,
         is_leaving=machine.spec.leave is not None,
+        leave_reason=machine.leave_reason,
         definition=spec.target,
         gpus=spec.gpus,
     )

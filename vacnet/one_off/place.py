@@ -1,7 +1,8 @@
 """Gives a machine of `vacnet exec` its directory, and removes all of the machine however the command ends.
 
-The directory is `exec/ID` in the state directory, where sandboxes hide it and no factory looks. The file
-`exec/ID.lock` is locked as long as somebody is responsible for the machine, and is removed last. That is:
+The directory is `exec/ID` in the state directory, where sandboxes hide it and no factory adopts it. The file
+`exec/ID.lock` describes the command for a drain, and is removed last. It is locked as long as somebody is
+responsible for the machine. That is:
 
 1. the command itself;
 2. if it is killed, a child in another session, which does nothing but wait for that;
@@ -19,7 +20,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import msgspec
+
+from vacnet.api.answers import ExecCommand
 from vacnet.drivers.process.processes import try_lock
+from vacnet.host.exec_commands import FOLDER, LOCK
 from vacnet.machines.directory import remove
 from vacnet.one_off.containers import remove_container
 from vacnet.one_off.processes import OneProcess
@@ -27,13 +32,11 @@ from vacnet.one_off.terminal import ENDING_SIGNALS, STDERR, STDIN, STDOUT, say
 from vacnet.paths import exists
 from vacnet.problems import Problem, ProblemError
 
-FOLDER = "exec"
-LOCK = ".lock"
 _TRAVERSABLE = 0o711
 
 
 @contextmanager
-def new_place(state: Path) -> Iterator[Path]:
+def new_place(state: Path, command: ExecCommand) -> Iterator[Path]:
     """Yield the path for a machine's directory. This forks, so there must be no threads yet."""
     folder = state / FOLDER
     for path in (state, folder):
@@ -44,6 +47,7 @@ def new_place(state: Path) -> Iterator[Path]:
         abandoned = [file.with_suffix("") for file in folder.glob(f"*{LOCK}") if _take(file, 0)]
         _take(directory.with_suffix(LOCK), os.O_CREAT | os.O_EXCL)
     try:
+        directory.with_suffix(LOCK).write_bytes(msgspec.json.encode(command))
         for other in abandoned:
             _clean_up(state, other)
         yield directory
@@ -62,12 +66,14 @@ def _locked(path: Path) -> Iterator[None]:
 
 
 def _take(file: Path, flags: int) -> bool:
-    """Lock a file until this process has ended. Return False if somebody else has it."""
+    """Lock a file until this process has ended, and empty it. Return False if somebody else has it."""
     try:
         handle = os.open(file, os.O_RDWR | flags, 0o600)
     except FileNotFoundError:  # its owner has just finished
         return False
-    if not (is_ours := try_lock(handle)):
+    if is_ours := try_lock(handle):
+        os.ftruncate(handle, 0)  # or the dead command that it describes would seem to run
+    else:
         os.close(handle)
     return is_ours
 

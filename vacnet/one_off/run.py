@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import signal
+import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
@@ -13,6 +15,7 @@ import structlog
 from msgspec.structs import replace
 
 from vacnet import __version__
+from vacnet.api.answers import ExecCommand
 from vacnet.config.engines import APPTAINER, DOCKER, PROCESS, EngineTraits
 from vacnet.config.model import Target
 from vacnet.config.site import Settings
@@ -65,13 +68,19 @@ def run(settings: Settings, request: Request) -> int:
     # Python discards a KeyboardInterrupt that arrives during a fork, and the command would run after all.
     if signal.getsignal(signal.SIGINT) != signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-    with new_place(state) as place:
+    with new_place(state, _describe(request)) as place:
         try:
             return asyncio.run(_run(settings, request, target, place, fetcher))
         except ProblemError as error:
             problem = error.problem
             say(replace(problem, remedy="") if problem.code == "program.missing" else problem)
             return _EXIT_CODES.get(problem.code, NOT_STARTED)
+
+
+def _describe(request: Request) -> ExecCommand:
+    """Arguments and values may be secret, and are left out even if they were taken for the program."""
+    program = re.split(r"[\s=]", " ".join(request.command))[0]
+    return ExecCommand(target=request.target, program=program, pid=os.getpid(), since=time.time())
 
 
 def _announce_pulls(_logger: object, _level: str, line: Mapping[str, object]) -> NoReturn:

@@ -342,12 +342,13 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
 
     def _ask_to_leave(self, effect: AskToLeave) -> None:
         if worker := self.workers.get(effect.uuid):
-            machine = self.machines[effect.uuid] = replace(self.machines[effect.uuid], is_leaving=True)
+            machine = replace(self.machines[effect.uuid], is_leaving=True, leave_reason=effect.reason)
+            self.machines[effect.uuid] = machine
             self.workloads[machine.target].ask_to_leave(worker, self.run_time(effect.leave_by))
 
     def _stop_if_idle(self, effect: StopMachine) -> None:
         worker = self.workers.get(effect.uuid)
-        if worker is None or worker.jobs:
+        if worker is None or (worker.jobs and not worker.stays):
             return
         if effect.reason == FOUND_NO_WORK:
             worker.on_end(EMPTY)

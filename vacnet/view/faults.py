@@ -6,6 +6,7 @@ from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.long_running.trials import Fault
 from vacnet.api.concerns import FAULTS
 from vacnet.api.conditions import TargetProblem
+from vacnet.decide.job_results import Round
 from vacnet.gossip.evidence_rows import Concern
 from vacnet.problems import Problem
 from vacnet.quantities import plural
@@ -32,8 +33,12 @@ def _counts(fault: Fault) -> str:
             f", but {old.healthy} of {plural(old.count, 'old worker')} passed theirs" if old.healthy else ""
         )
         return f"one is unhealthy{others}"
-    new = fault.compared.new
-    before = fault.compared.old
+    return _failed_jobs(fault.compared)
+
+
+def _failed_jobs(compared: Round) -> str:
+    new = compared.new
+    before = compared.old
     others = (
         f"{before.failed} of {before.ended} in old ones" if before.ended else "the last old ones succeeded"
     )
@@ -48,3 +53,16 @@ def failing_trial(target: ScheduledTarget) -> Problem | None:
     text = f"all {failed} jobs of {name}'s new workers have failed, and the rollout waits for more results"
     remedy = f"read `vacnet logs {name} --space`, and roll back with `vacnet config push --undo` if necessary"
     return TargetProblem("rollout.failing", text, remedy, target=name)
+
+
+def failing_version(target: ScheduledTarget, now: float) -> Problem | None:
+    """Warn of a version that has proved worse too late to stop its rollout."""
+    if target.rollout.is_stopped or not (compared := target.rollout.judge.succession.worse_here(now)):
+        return None
+    name = target.name
+    text = f"{name} fails more jobs since its last change: {_failed_jobs(compared)}"
+    remedy = (
+        f"read `vacnet logs {name} --space`, and roll back with `vacnet config push --undo` or accept the "
+        f"version with `vacnet target restart {name}`"
+    )
+    return TargetProblem("rollout.worse", text, remedy, target=name)

@@ -9,6 +9,7 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.long_running.demand import LongRunningDemand, counts_all_running
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.workers.faults import Fault
 from vacnet.api.conditions import (
     FAILING_STREAK,
     IDLE_LEAVING_SECONDS,
@@ -101,7 +102,7 @@ class IgnoredRequests:
             may_wait = target.demand.is_empty and target.definition.proof is Proof.FIZZLE
             has_shown_work = machine.proved_at is not None and not machine.proved_by_age
             return machine.leave_by + UNSIGNALLED_SECONDS if may_wait and not has_shown_work else math.inf
-        if machine.was_stuck and not machine.activity.running:
+        if _took_no_jobs(machine) and not machine.activity.running:
             return machine.leave_by + STUCK_LEAVING_SECONDS
         idle_since = max(machine.leave_by, self._idle_since.get(target.name, math.inf))
         longest = max(LEAVING_SECONDS, target.definition.yield_seconds)
@@ -118,9 +119,14 @@ def keeps_taking_jobs(target: str, worker: str, *, stop_arguments: str) -> Targe
     return TargetProblem(NOT_LEAVING, text, remedy, target=target)
 
 
+def _took_no_jobs(machine: OwnMachine) -> bool:
+    """Return whether it was asked to leave for that. An unhealthy worker may just be finishing its job."""
+    return machine.fault not in {None, Fault.UNHEALTHY}
+
+
 def _how_to_end(machine: OwnMachine, name: str) -> str:
     kill = f"`vacnet stop {name} --reason stuck`"
-    if machine.was_stuck:
+    if _took_no_jobs(machine):
         return f"kill it with {kill}; a job that it holds may be lost"
     return f"{OTHER_SIGNAL if machine.definition.is_long_running else NO_SIGNAL}; {kill} kills a machine"
 

@@ -67,7 +67,7 @@ def describe_cap(status: TargetStatus, claims: Sequence[Claim] = (), claimed: in
         claimed: Processors of a machine that this factory has claimed.
     """
     target = status.target
-    machines = status.machines_running + status.machines_starting
+    machines = status.machines_running + status.machines_starting - status.demand.lost
     most = target.max_machines_running
     planned = claimed_machines(target, claims)
     if most and machines + planned >= most:
@@ -284,6 +284,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str | Problem | None]] 
     Rule.VERSION_MISSED: _missed_push,
     Rule.ENGINE_AWAY: lambda check: check.host.facts.engines_away[check.definition.machine_model],
     Rule.CVMFS_AWAY: _repository,
+    Rule.QUEUE_AWAY: "this host cannot reach the queue, but other hosts can",
     Rule.TARGET_NOT_MADE: _not_made,
     Rule.LOCAL_SUSPECT: _suspect,
     Rule.LOCAL_BACK_OFF: _failed_here,

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.api.concerns import MORE_JOBS
 from vacnet.api.space import RolloutState
+from vacnet.gossip.evidence_rows import Concern
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.rows import Rollout
 from vacnet.gossip.table import Member, Table
@@ -33,7 +35,7 @@ def rollout_of(target: ScheduledTarget, now: float) -> RolloutState | None:
     outdated = sum(row.outdated for row in rows)
     on_trial = sum(row.on_trial for row in rows)
     is_stopped = any(row.stopped for row in rows)
-    if not (outdated or on_trial or is_stopped):
+    if not (outdated or on_trial or is_stopped or any(row.awaits_jobs for row in rows)):
         return None
     return RolloutState(
         outdated=outdated,
@@ -41,8 +43,16 @@ def rollout_of(target: ScheduledTarget, now: float) -> RolloutState | None:
         is_stopped=is_stopped,
         lacks_room=target.rollout.vacancies.is_stalled(now),
         fault=max(row.fault for row in rows).word if is_stopped else "",
-        waits_for=max(row.waits_for for row in rows).word,
+        waits_for=waits_for(rows),
     )
+
+
+def waits_for(rows: Collection[Rollout]) -> str:
+    """Return the word for what holds up a rollout. More jobs do so only when nothing is left to replace."""
+    if concern := max((row.waits_for for row in rows), default=Concern.NONE):
+        return concern.word
+    is_replacing = any(row.outdated for row in rows)
+    return MORE_JOBS if any(row.awaits_jobs for row in rows) and not is_replacing else ""
 
 
 def is_too_old(member: Member) -> bool:

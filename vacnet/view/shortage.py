@@ -78,6 +78,19 @@ class Shortages(msgspec.Struct, frozen=True, dict=True):
         shortage = self.of(target) if target.next_probe.is_early and not target.status.candidates else None
         return shortage.probe_in if shortage else None
 
+    def awaits_turn(self, target: ScheduledTarget) -> bool:
+        """Return whether `vacnet why` announces a turn for the target, here or on another full host."""
+        if self._turn_in(target) is None or (shortage := self.of(target)) is None:
+            return False
+        able = {one.factory for one in target.space.others() if one.live and one.row.processors_possible}
+        return shortage.turn_in is not None or any(
+            one.factory in able and one.row.machines_running
+            for giver in self.scheduler.targets.values()
+            if giver.definition.yields
+            and giver.status.machines_running > giver.definition.min_machines_running
+            for one in giver.space.others()
+        )
+
     @cached_property
     def _standings(self) -> Standings:
         scheduler = self.scheduler

@@ -32,6 +32,7 @@ REPORTED = frozenset(
         Rule.ENGINE_AWAY,
         Rule.CVMFS_AWAY,
         Rule.CREDENTIALS_AWAY,
+        Rule.QUEUE_AWAY,
         Rule.FILES_AWAY,
         Rule.TARGET_NOT_MADE,
     }
@@ -79,10 +80,7 @@ class WaitingJobs:
         for name, since in self._room_since.items():
             target = targets[name]
             booting = target.definition.fizzle_seconds if target.status.unproven else 0
-            if (
-                target.reason
-                and now >= max(since, _job_started_at(agent, target)) + WAITING_SECONDS + booting
-            ):
+            if target.reason and now >= max(since, job_started_at(agent, target)) + WAITING_SECONDS + booting:
                 rule, at = before.get(name, ("", -math.inf))
                 self._rules[name] = (rule, at) if now < at + RULE_SECONDS else (target.reason.rule, now)
                 yield _waiting(target, self._rules[name][0], agent.settings.factory)
@@ -104,7 +102,7 @@ def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
         return False
     if target.reason.rule in NEVER_FITS:
         others = (one for one in agent.gossip.table.counted(now) if not one.itself)
-        return not any(_may_fit(member, target) for member in others)
+        return not any(may_fit(member, target) for member in others)
     if target.reason.rule in INTENDED | REPORTED | NO_ROOM:
         return False
     if (overflow := target.space.overflow) and overflow.held_back not in {None, HeldBack.CUT_OFF}:
@@ -113,7 +111,7 @@ def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
     return has_room and not fails_everywhere(target, agent.activity.ends.get(target.name, ()))
 
 
-def _may_fit(member: Member, target: ScheduledTarget) -> bool:
+def may_fit(member: Member, target: ScheduledTarget) -> bool:
     """Return whether another host may ever run a target. Unless it says so, only an empty one tells."""
     host = member.row
     row = member.targets.get(target.name)
@@ -129,7 +127,7 @@ def _may_fit(member: Member, target: ScheduledTarget) -> bool:
     return not announces and host.processors_free < host.processors_total
 
 
-def _job_started_at(agent: Agent, target: ScheduledTarget) -> float:
+def job_started_at(agent: Agent, target: ScheduledTarget) -> float:
     """Return the last sign that a job has started anywhere. The age of a machine is none: it may hang."""
     signs = [end.at for end in agent.activity.ends.get(target.name, ()) if means(end.code, Kind.OK)]
     if target.definition.proof is Proof.JOB_STARTED and target.status.proof_at is not None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.api.conditions import REPLACED_SHOWN_SECONDS, TargetProblem
+from vacnet.api.conditions import ENDING_SECONDS, REPLACED_SHOWN_SECONDS, TargetProblem
 from vacnet.api.space import TargetState
 from vacnet.api.workers import JobRates, WorkerState
 from vacnet.decide.target_status import TargetReport, TargetStatus
@@ -44,10 +44,10 @@ _WARNINGS: Mapping[WorkerState, tuple[str, str, str]] = {
     ),
     WorkerState.SILENT: (
         "workers.silent",
-        "sent no heartbeat to the broker for two minutes, and jobs are waiting",
+        "sent no heartbeat to the broker for 90 seconds, and jobs are waiting",
         (
-            "a job that blocks the whole worker does that; otherwise read `vacnet logs {name}`, and replace "
-            "the worker with `vacnet stop {name} --reason silent`"
+            "vacnet replaces one worker at a time, and waits longer if that does not help; a job that blocks "
+            "the whole worker does that too, so read `vacnet logs {name}`"
         ),
     ),
 }
@@ -126,15 +126,22 @@ def faulty_workers(agent: Agent, names: Mapping[str, str], now: float) -> Iterat
                     else f"{plural(len(found), 'worker')} of {name} have"
                 )
                 yield TargetProblem(code, f"{who} {words}", remedy.format(name=found[0]), target=name)
-        if not suspects and now < target.watch.replacements.own_at + REPLACED_SHOWN_SECONDS:
-            yield _replaced(target)
+        if not suspects and (replaced := _replaced(target, now)):
+            yield replaced
 
 
 def _is_suspect(machine: OwnMachine) -> bool:
     return machine.activity.is_overdue or machine.activity.is_unhealthy
 
 
-def _replaced(target: ScheduledTarget) -> TargetProblem:
-    text = f"a worker of {target.name} was asked to exit, because it took no jobs or was unhealthy"
-    remedy = f"find the cause in `vacnet logs {target.name}`"
-    return TargetProblem("workers.replaced", text, remedy, target=target.name)
+def _replaced(target: ScheduledTarget, now: float) -> TargetProblem | None:
+    name = target.name
+    replacements = target.watch.replacements
+    remedy = f"find the cause in `vacnet logs {name}`"
+    if replacements.keeps_failing and now < replacements.own_at + REPLACED_SHOWN_SECONDS:
+        text = f"workers of {name} keep being replaced, because they take no jobs or are unhealthy"
+        return TargetProblem("workers.keep-failing", text, remedy, target=name)
+    if now < replacements.own_at + ENDING_SECONDS:
+        text = f"a worker of {name} was asked to exit, because it took no jobs or was unhealthy"
+        return TargetProblem("workers.replaced", text, remedy, target=name)
+    return None

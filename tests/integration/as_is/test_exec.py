@@ -16,10 +16,12 @@ from tests.integration.as_is.engines import APPTAINER, BWRAP, DOCKER, PLAIN, POD
 from tests.integration.as_is.exec_host import PIPES, SECONDS, Host
 from tests.integration.as_is.test_commands import image_with_dockerfile
 from tests.integration.docker.tiny_registry import NAME, Registry
+from tests.integration.factory.test_drain import vacnet
 from tests.integration.pages.blocks import ROOT, blocks_of
 from tests.integration.process.process_site import token, with_argument
 from tests.leftovers import processes_that_mention
 from tools.waiting import until
+from vacnet.exits import Exit
 
 
 @pytest.fixture
@@ -217,18 +219,22 @@ def test_nothing_is_left_when_a_connection_without_a_terminal_is_lost(host):
         host.until_clean(machine, seconds)
 
 
+def _crash(argument):
+    """Kill the command with this argument, and its fork, which would clean up."""
+    ours = [pid for pid in processes_that_mention(argument) if pid in with_argument("--config")]
+    for number in (signal.SIGSTOP, signal.SIGKILL):
+        for pid in ours:
+            os.kill(pid, number)
+    until(lambda: not set(ours) & set(with_argument("--config")), SECONDS, "both are gone")
+
+
 def test_the_next_command_removes_what_a_crash_has_left_and_spares_the_living(host):
     crashed, living = token(), token()
     with host.running(f"echo {living}; read word; exit 4") as other:
         (spared,) = host.machines()
         with host.running(f"echo ready; exec sleep {crashed}"):
             (machine,) = set(host.machines()) - {spared}
-            # The command and its fork, which would clean up.
-            ours = [pid for pid in processes_that_mention(crashed) if pid in with_argument("--config")]
-            for number in (signal.SIGSTOP, signal.SIGKILL):
-                for pid in ours:
-                    os.kill(pid, number)
-        until(lambda: not set(ours) & set(with_argument("--config")), SECONDS, "both are gone")
+            _crash(crashed)
         assert machine in host.machines()
         assert host.run("true").returncode == 0
         assert (host.machines(), with_argument(crashed)) == ([spared], [])
@@ -257,6 +263,41 @@ def test_a_factory_neither_adopts_nor_counts_nor_ends_the_command(host):
         assert "exec-" not in host.factory.log.read_text()
         command.communicate(b"\n", SECONDS)
         assert command.returncode == 4
+
+
+def _drain(host, seconds):
+    return vacnet(host.factory, "drain", "--reason=reboot", "--now", "--wait", f"--timeout={seconds}")
+
+
+def test_a_drain_waits_for_the_command_and_names_it_also_after_a_restart_of_the_factory(host):
+    host.set_target(target_share=0)
+    host.space.start()
+    secret = token()
+    with host.running(f"echo {secret}; read word; exit 4") as command:
+        assert _drain(host, 0).returncode == Exit.TOO_SLOW
+        host.factory.kill()
+        host.space.start()
+        waited = _drain(host, 0)
+        assert waited.returncode == Exit.TOO_SLOW
+        assert str(command.pid) in waited.stderr
+        assert secret not in waited.stderr
+        command.communicate(b"\n", SECONDS)
+        assert command.returncode == 4
+    assert _drain(host, 0).returncode == Exit.OK
+
+
+@pytest.mark.parametrize("with_its_fork", [False, True])
+def test_a_killed_command_does_not_hold_up_a_drain(host, with_its_fork):
+    host.set_target(target_share=0)
+    host.space.start()
+    seconds = token()
+    with host.running(f"echo ready; exec sleep {seconds}"):
+        (machine,) = host.machines()
+        if with_its_fork:
+            _crash(seconds)
+    assert _drain(host, 30).returncode == Exit.OK
+    assert host.run("true").returncode == 0
+    host.until_clean(machine, seconds)
 
 
 def test_a_missing_program_is_named(host, site):

@@ -190,7 +190,7 @@ async def test_a_log_server_that_does_not_read_blocks_no_worker_and_is_then_avoi
 
 
 async def test_workers_start_while_the_log_server_is_down(syslog_site, monkeypatch):
-    monkeypatch.setattr("vacnet.drivers.docker.log_driver.FAULT_SHOWN_SECONDS", 0.0)
+    monkeypatch.setattr("vacnet.drivers.docker.log_driver.ENDING_SECONDS", 0.0)
     site, _ = syslog_site
     spec, driver = site.spec("echo hello"), site.driver()
     assert (await site.run(spec, driver)).exit_code == 0

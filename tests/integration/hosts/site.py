@@ -105,6 +105,8 @@ def _program_of(commit: str, environment: Path) -> Path:
 class Host:
     """One host."""
 
+    SPACES: tuple[str, ...] = ("--net", "--mount", "--uts", "--pid")
+
     def __init__(self, site: Site, number: int) -> None:
         self.name, self.address = f"wn{number:02}.{SPACE}", f"{SUBNET}.{number}"
         self.directory = site.directory / f"wn{number:02}"
@@ -122,12 +124,12 @@ class Host:
         shutil.copy(site.directory / "admin.pub", self.directory / "etc/ssh/root.pub")
         (self.directory / "usr/local/bin/vacnet").symlink_to(VACNET)
 
-    def boot(self) -> None:
-        """Start the host, also after `power_off`. Its factories are not started."""
+    def boot(self, *options: str) -> None:
+        """Start the host, also after `power_off`, with options of `unshare`. No factory is started."""
         site = self._site
         variables = {"HERE": self.directory, "SITE": site.directory, "NAME": self.name, "HOME": HOME}
         variables["CGROUP"] = site.cgroups.version_2
-        spaces = ("--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc")
+        spaces = (*self.SPACES, *options, "--fork", "--kill-child", "--mount-proc")
         holder = site.start((*site.cgroups.enter, "unshare", *spaces, "sh", "-ec", BOOT), variables)
         until(lambda: bool(psutil.Process(holder).children()), SECONDS, f"{self.name} begins")
         self._pid = psutil.Process(holder).children()[0].pid
@@ -192,10 +194,9 @@ class Host:
 
     def command(self, *words: str) -> tuple[str, ...]:
         """Return the command that runs something on this host."""
-        spaces = ("--net", "--mount", "--uts", "--pid")
         path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         environment = ("env", "-u", "VACNET_SOCKET", path, f"HOME={HOME}")
-        nsenter = ("nsenter", "--target", str(self._pid), *spaces)
+        nsenter = ("nsenter", "--target", str(self._pid), *self.SPACES)
         return (*self._site.cgroups.enter, *nsenter, *environment, *words)
 
     def run(self, *words: str) -> subprocess.CompletedProcess[str]:
@@ -287,8 +288,8 @@ class Site(ExitStack):
     def on_switch(self, command: str) -> None:
         subprocess.run(("nsenter", "--target", str(self._switch), "--net", *command.split()), check=True)
 
-    def start_on_switch(self, *words: str) -> None:
-        self.start(("nsenter", "--target", str(self._switch), "--net", *words), {})
+    def start_on_switch(self, *words: str) -> int:
+        return self.start(("nsenter", "--target", str(self._switch), "--net", *words), {})
 
     def wait_whole(self, count: int) -> None:
         """Wait until the first host sees so many factories, all live and settled."""

@@ -19,7 +19,7 @@ SECONDS = 60.0
 class SiteCgroups:
     def __init__(self, name: str) -> None:
         folders = {Path(tree.base, name): tree.version for tree in limits.cgroup_trees()}
-        self._folders = list(folders)
+        self.folders = list(folders)
         joins = "".join(f"echo 0 >{one}/tasks; " for one, version in folders.items() if version == 1)
         self.enter = ("sh", "-ec", f'{joins}exec "$@"', "sh")
         """Goes before each command. In version 1, a factory creates machines below its own cgroup."""
@@ -28,7 +28,7 @@ class SiteCgroups:
 
     @contextmanager
     def made(self) -> Iterator[None]:
-        for folder in self._folders:
+        for folder in self.folders:
             folder.mkdir()
         try:
             yield
@@ -36,8 +36,8 @@ class SiteCgroups:
             until(self._remove, SECONDS, "the processes of the site have ended")
 
     def _remove(self) -> bool:
-        for top in filter(Path.exists, self._folders):
+        for top in filter(Path.exists, self.folders):
             for folder in sorted(top.glob("**/"), reverse=True):
                 with suppress(OSError):
                     folder.rmdir()
-        return not any(map(Path.exists, self._folders))
+        return not any(map(Path.exists, self.folders))

@@ -93,7 +93,7 @@ const oldWorkers = shape([
 
 const trialEvidence = shape([
   ...all(u32, ["new_begun", "new_succeeded", "new_failed", "old_begun", "old_succeeded", "old_failed", "old_jobs"]),
-  ["old_workers", oldWorkers], ["has_worked", flag],
+  ["old_workers", oldWorkers], ["has_worked", flag], ["record_succeeded", u32, 0], ["record_failed", u32, 0],
 ]);
 
 const counts = ["outdated", "on_trial", "passed", "failed", "slots_outdated", "slots_on_trial", "slots_vacated", "slots_largest"];
@@ -102,6 +102,7 @@ const rollout = shape([
   ["has_lasted", flag], ["can_vacate", flag], ["stopped", flag], ["has_run", flag],
   ["outdated_serving", whole(0, 65535), 0], ["at_start", whole(0, 65535), 0], ["succeeded", u16, 0],
   ["fault", whole(0, 127), 0], ["waits_for", whole(0, 127), 0], ["evidence", orNil(trialEvidence), null],
+  ["awaits_jobs", flag, false],
 ]);
 
 const reported = ["reporting", "jobs_running", "occupied", "slots_occupied", "faulty"];

@@ -94,14 +94,13 @@ def test_only_deaf_and_frozen_workers_are_asked_to_leave(site):
 
     until(lambda: jobs["deaf"] <= set(apps["deaf"].ended()), 300, "the deaf worker's jobs have run")
     print(f"the jobs had run after {time.monotonic() - began:.0f} s")
+    assert "workers.replaced" in warnings(site)["deaf"]
     site.wait(
         lambda: "machines.not-leaving" in warnings(site).get("frozen", ()), "health names the frozen worker"
     )
-    assert {name: set(codes) for name, codes in warnings(site).items()} == {
-        "deaf": {"workers.replaced"},
-        "limited": {"workers.blocked"},
-        "frozen": {"workers.replaced", "machines.not-leaving"},
-    }
+    found = {(name, code) for name, codes in warnings(site).items() for code in codes}
+    passing = {("deaf", "workers.replaced"), ("frozen", "workers.replaced")}  # shown for under a minute
+    assert found - passing == {("limited", "workers.blocked"), ("frozen", "machines.not-leaving")}
     assert {one.target for one in site.machines() if one.leave_reason or one.outcome} == {"deaf", "frozen"}
     (frozen,) = site.machines("frozen")
     assert f"vacnet stop {frozen.name} " in warnings(site)["frozen"]["machines.not-leaving"]

@@ -13,6 +13,7 @@ from tests.simulation.judge import needs_of
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.readiness import STALL_SECONDS
+from vacnet.agent.workers.faults import fault_in
 from vacnet.outcomes import Kind
 from vacnet.view.reasons import explain_decision
 from vacnet.view.space import view_of
@@ -26,6 +27,16 @@ NEWS_SECONDS = 5.0
 def require(holds, promise, details):
     if not holds:
         raise BrokenPromiseError(f"{promise}: {details}")
+
+
+def _lost_sizes(node, target):
+    """Return the processors of each worker that was asked to leave as faulty, and has outlasted its grace."""
+    return [
+        one.processors
+        for one in node.running(target)
+        if fault_in(one.leave_reason)
+        and node.clock.now + 1 >= node.workers[one.uuid].leave_by + one.definition.grace_seconds
+    ]
 
 
 class Checks:
@@ -76,7 +87,8 @@ class Checks:
 
     def _check_caps(self, node, order):
         target, nodes, now = order.target, self.storm.nodes.values(), self.storm.clock.now
-        uses = {"max_machines_per_factory": len(node.with_room(target.name)) + 1}
+        lost = {other.name: _lost_sizes(other, target.name) for other in nodes}
+        uses = {"max_machines_per_factory": len(node.with_room(target.name)) + 1 - bool(lost[node.name])}
         defined = [one for other in nodes for one in other.settings.targets if one.name == target.name]
         is_agreed = all(one == defined[0] for one in defined) and now > self.edited_at + NEWS_SECONDS
         if is_agreed and now >= self.storm.whole_from:
@@ -84,6 +96,8 @@ class Checks:
                 order.processors,
                 *(one.processors for other in nodes for one in other.running(target.name)),
             ]
+            if largest := max((size for some in lost.values() for size in some), default=0):
+                sizes.remove(largest)
             uses |= {"max_machines_running": len(sizes), "max_processors_running": sum(sizes)}
         for option, use in uses.items():
             cap = getattr(target, option) or math.inf

@@ -34,6 +34,13 @@ class Kind(enum.StrEnum):
     STOPS = "stops"
     """An admin stops new machines within seconds."""
 
+    FROZEN = "frozen"
+    """Running workers stop, also in the middle of a job, and ignore signals. They die when the fault ends."""
+    QUIET = "quiet"
+    """Running workers take no further job, and say so."""
+    CUT_OFF = "cut-off"
+    """Neither a host nor its workers reach the queue. They exit when asked only after the fault."""
+
     WAKES = "wakes"
     EDIT = "edit"
     BROKEN_VERSION = "broken-version"
@@ -53,6 +60,11 @@ class Kind(enum.StrEnum):
     SPLIT = "split"
     LOSS = "loss"
     OLD_RULES = "old-rules"
+
+
+STANDSTILLS = (Kind.FROZEN, Kind.QUIET, Kind.CUT_OFF)
+"""These are only for long-running workers."""
+FOR_ANY_TARGET = [kind for kind in Kind if kind not in STANDSTILLS]
 
 
 class Flaw(enum.StrEnum):

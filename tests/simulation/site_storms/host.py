@@ -53,12 +53,28 @@ class StormNode(FaultyNode, kw_only=True):
             super().boot()
 
     def tell(self, event):
-        if isinstance(event, WorkersReported) and self.storm.suffer(
-            Kind.FAILING_QUEUE, self.name, event.target
-        ):
+        if isinstance(event, WorkersReported) and not self._reaches(event.target):
             event = replace(event, reports=None)
         with rule_version(self.rule_version):
             super().tell(events.HostChanged(self.facts) if isinstance(event, events.HostChanged) else event)
+
+    def _reaches(self, target):
+        return not any(
+            self.storm.suffer(kind, self.name, target) for kind in (Kind.FAILING_QUEUE, Kind.CUT_OFF)
+        )
+
+    def stand_still(self, fault):
+        """Freeze the running workers of a target, or make them quiet."""
+        workload = self.workloads[fault.target]
+        for machine in self.running(fault.target):
+            worker = self.workers[machine.uuid]
+            if not (worker.stays and worker.has_booted):
+                continue
+            (workload.frozen if fault.kind is Kind.FROZEN else workload.quiet).add(worker)
+            if fault.kind is Kind.FROZEN:
+                self.clock.at(fault.until, self.end, machine.uuid, "", "stopped by an admin")
+            if fault.detail:
+                self.clock.after(30, self.tell, WorkerChecked(machine.uuid, is_healthy=False))
 
     def wake(self, agent, due):
         if agent is self.agent and due == self.timer.due:
@@ -134,7 +150,7 @@ class StormNode(FaultyNode, kw_only=True):
         stuck = self.storm.suffer(Kind.STUCK_JOBS, target=name)
         count = 0 if has(Kind.COUNTS_ZERO) else answer.waiting + (stuck.detail if stuck else 0)
         if not has(Kind.SILENT_QUEUE):
-            self._tell_later(seconds, replace(answer, waiting=None if has(Kind.FAILING_QUEUE) else count))
+            self._tell_later(seconds, replace(answer, waiting=count if self._reaches(name) else None))
 
     def _spoil(self, uuid, target, flaw):
         if target.is_long_running:
@@ -144,7 +160,12 @@ class StormNode(FaultyNode, kw_only=True):
 
     def report_of(self, uuid):
         report, workload = super().report_of(uuid), self.workloads[self.machines[uuid].target]
-        fails = report and workload.flaws.get(self.workers[uuid]) is Flaw.FAILS_JOBS
+        worker = self.workers[uuid]
+        if report and worker in workload.frozen:
+            return replace(report, is_silent=True)
+        if report and worker in workload.quiet:
+            return replace(report, is_paused=True, is_paused_for_good=True)
+        fails = report and workload.flaws.get(worker) is Flaw.FAILS_JOBS
         return replace(report, results=Results(failed=report.done)) if fails else report
 
     def _make(self, order):

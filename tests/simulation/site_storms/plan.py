@@ -13,7 +13,15 @@ import msgspec
 import tomlkit
 from msgspec.structs import replace
 
-from tests.simulation.site_storms.faults import REPOSITORY, Fault, Flaw, Kind, troubles
+from tests.simulation.site_storms.faults import (
+    FOR_ANY_TARGET,
+    REPOSITORY,
+    STANDSTILLS,
+    Fault,
+    Flaw,
+    Kind,
+    troubles,
+)
 from vacnet.agent.members import RULE_VERSION
 from vacnet.config.sections import GIB
 from vacnet.config.toml import SourceFile
@@ -29,6 +37,7 @@ JOBS_MAX = 150
 DEPLOYS_PART, RIVALS_PART, REPORTS_PART, FLAWS_PART = 0.5, 0.4, 0.5, 0.6
 EXTRAS_PART = 0.2
 """So many storms have shared GPUs, so many epilogs, and so many hosts in reserve."""
+STANDSTILLS_PART = 0.3
 PILOTS_PART = 0.3
 TRAPS_PART = 0.3
 PILOT = "pilot"
@@ -105,7 +114,7 @@ def draw(seed, pace=None, *, may_have_pilot=True):
     hosts = tuple(_host(rng) for _ in range(between(rng, *pace.hosts)))
     targets = {name: _target(rng, pace, hosts, seconds) for name in "abcd"[: between(rng, 1, 4)]}
     part = rng.choice((0.15, 0.3, 0.6))
-    kinds = [kind for kind in Kind if rng.random() < part for _ in range(between(rng, 1, 3))]
+    kinds = [kind for kind in FOR_ANY_TARGET if rng.random() < part for _ in range(between(rng, 1, 3))]
     faults = [_fault(rng, pace, kind, len(hosts), targets, seconds) for kind in kinds]
     # A generator of its own leaves the other storms as they are without these.
     extras = Random(f"site extras {seed}")
@@ -136,7 +145,8 @@ def draw(seed, pace=None, *, may_have_pilot=True):
         has_datagrams=pace is not DAYS and len(hosts) <= DATAGRAM_HOSTS_MAX and rng.random() < 1 / 3,
     )
     has_pilot = may_have_pilot and pace in (MINUTES, DAYS) and extras.random() < PILOTS_PART
-    return _with_pilot(extras, pace, plan) if has_pilot else plan
+    plan = _with_pilot(extras, pace, plan) if has_pilot else plan
+    return _with_standstills(extras, pace, plan) if pace is MINUTES else plan
 
 
 def definition(name, options):
@@ -253,7 +263,7 @@ def _rival(rng, hosts, seconds):
 def _with_pilot(rng, pace, plan):
     """Return the plan with a further target, faults of that target, and perhaps hosts in a cloud."""
     pilot = _pilot(rng, pace, plan.hosts, plan.seconds)
-    kinds = rng.sample(list(Kind), rng.randint(0, 4)) + [Kind.HANGS_BEFORE_JOB] * pilot.spins
+    kinds = rng.sample(FOR_ANY_TARGET, rng.randint(0, 4)) + [Kind.HANGS_BEFORE_JOB] * pilot.spins
     faults = [_fault(rng, pace, kind, len(plan.hosts), {PILOT: pilot}, plan.seconds) for kind in kinds]
     return replace(
         plan,
@@ -261,6 +271,21 @@ def _with_pilot(rng, pace, plan):
         faults=tuple(sorted((*plan.faults, *faults), key=lambda fault: fault.at)),
         clouds=_some_hosts(rng, len(plan.hosts)) if rng.random() < TRAPS_PART else (),
     )
+
+
+def _with_standstills(rng, pace, plan):
+    """Return the plan with workers that stop working while jobs wait. A frozen one may fail its check."""
+    targets, faults = dict(plan.targets), list(plan.faults)
+    for name, target in plan.targets.items():
+        if {"idle_seconds", "queue"} <= target.options.keys():
+            for kind in [kind for kind in STANDSTILLS if rng.random() < STANDSTILLS_PART]:
+                fault = _fault(rng, pace, kind, len(plan.hosts), {name: target}, plan.seconds)
+                faults.append(replace(fault, detail=kind is Kind.FROZEN and rng.random() < 0.5))
+                arrivals = (*targets[name].arrivals, (fault.at / 2, 20), (fault.at, 20))
+                targets[name] = replace(target, arrivals=arrivals)
+    if rng.random() < EXTRAS_PART:
+        rng.choice(plan.hosts)["in_cloud"] = True
+    return replace(plan, targets=targets, faults=tuple(sorted(faults, key=lambda fault: fault.at)))
 
 
 def _pilot(rng, pace, hosts, seconds):

@@ -116,6 +116,7 @@ def _wait(site, name, jobs, hangs, most):
         for machine in node.running(name):
             node.end(machine.uuid, "", "its jobs are done")
     site.clock.run_until(site.clock.now + 2 * _look_seconds(site, name) + _crash_seconds(site.targets[name]))
+    site.clock.run_until(site.clock.now + _unaware_seconds(site.targets[name]))
     site.clock.run_until(max([site.clock.now, *_costly_back_off_ends(site, began)]))
     return wait
 
@@ -124,6 +125,11 @@ def _crash_seconds(target):
     """Return for how long it shows that the check has ended young workers, which looks like a crash."""
     is_replaced = target.is_long_running and target.spare_machines
     return target.backoff_seconds + target.fizzle_seconds if is_replaced else 0
+
+
+def _unaware_seconds(target):
+    """Return for how long a target may still want the workers that the check has ended."""
+    return 2 * target.work_seconds if target.is_long_running and target.has_count else 0
 
 
 def _await_leaving(site):

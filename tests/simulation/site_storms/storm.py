@@ -81,14 +81,18 @@ class Storm:
     def up(self):
         return [node for node in self.nodes.values() if node.agent]
 
-    def rage(self):
-        """Run through all faults. Then end what they left: holds, jobs that wait, and jobs that run."""
+    def begin(self):
+        """Schedule all jobs and faults."""
         for name, target in self.plan.targets.items():
             for at, jobs in target.arrivals:
                 self.clock.at(at, self.workloads[name].submit, jobs)
         for fault in self.plan.faults:
             self.clock.at(fault.at, self._begin, fault)
             self.clock.at(fault.until, self._end, fault)
+
+    def rage(self):
+        """Run through all faults. Then end what they left: holds, jobs that wait, and jobs that run."""
+        self.begin()
         for look in range(1, LOOKS + 1):
             self.clock.run_until(look / LOOKS * (self.plan.seconds + HEAL_SECONDS))
             self.checks.look()
@@ -135,6 +139,9 @@ class Storm:
             for _ in range(WAKES):
                 at = self.rng.uniform(fault.at, fault.until)
                 self.clock.at(at, self.rng.choice(nodes).tell, events.WakeOrdered(fault.target))
+        elif fault.kind in (Kind.FROZEN, Kind.QUIET):
+            for node in nodes:
+                node.stand_still(fault)
         elif fault.kind is Kind.OLDEST_JOB_FAILS:
             for node in nodes:
                 for machine in node.running(fault.target)[:1]:
@@ -144,6 +151,7 @@ class Storm:
         self.trace(self.clock.now, "ends", fault)
         self.active.remove(fault)
         self._apply()
+        self.workloads[fault.target].reconnect()
         if fault.kind is Kind.HOLD:
             self.nodes[factory_name(fault.hosts[-1])].tell(
                 events.HoldOrdered(fault.target, held=False, reason="")

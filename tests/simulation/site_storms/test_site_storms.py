@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import vacnet
-from tests.simulation.site_storms.faults import Flaw, Kind, facts_of
+from tests.simulation.site_storms.faults import FOR_ANY_TARGET, STANDSTILLS, Flaw, facts_of
 from tests.simulation.site_storms.plan import PILOT, draw
 from tests.simulation.site_storms.run import COMMAND, failure_of
 from tests.simulation.site_storms.storm import Storm
@@ -66,7 +66,7 @@ def test_a_probe_does_not_wait_ever_longer_for_the_room_of_spare_workers():
 
 def test_those_storms_have_every_kind_of_fault_on_sites_where_it_matters():
     plans = [draw(seed) for seed in (*QUICK, WITH_GOSSIP)]
-    assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind)
+    assert {fault.kind for plan in plans for fault in plan.faults} >= set(FOR_ANY_TARGET)
     assert min(len(plan.hosts) for plan in plans) > 1
     assert max(len(plan.targets) for plan in plans) > 1
     assert any(plan.has_datagrams for plan in plans)
@@ -77,6 +77,10 @@ def test_those_storms_have_every_kind_of_fault_on_sites_where_it_matters():
 def test_versions_with_every_flaw_are_drawn():
     details = [fault.detail for seed in range(100) for fault in draw(seed).faults]
     assert {one for one in details if isinstance(one, Flaw)} == set(Flaw)
+
+
+def test_every_standstill_of_workers_is_drawn():
+    assert {fault.kind for seed in range(100) for fault in draw(seed).faults} >= set(STANDSTILLS)
 
 
 def test_pilots_with_every_trap_are_drawn():

@@ -8,11 +8,22 @@ from tests.simulation.judge import needs_of
 from tests.simulation.site_storms.checks import require
 from tests.simulation.site_storms.faults import Flaw, Kind
 from vacnet.agent import events
-from vacnet.agent.long_running.leaving import NOT_NEEDED, OLD, OUTDATED, STUCK
+from vacnet.agent.long_running.leavers import STAYS_UNHEALTHY
+from vacnet.agent.long_running.leaving import NOT_NEEDED, OLD, OUTDATED
+from vacnet.agent.workers.faults import Fault
 
 CAP_SECONDS = 30.0
 """A lowered cap must be reached in this time."""
-HIDES_REPORTS = {Kind.FAILING_QUEUE, Kind.KILL, Kind.POWER_CUT, Kind.SPLIT, Kind.OLD_RULES, Kind.EDIT}
+HIDES_REPORTS = {
+    Kind.FAILING_QUEUE,
+    Kind.CUT_OFF,
+    Kind.FROZEN,
+    Kind.KILL,
+    Kind.POWER_CUT,
+    Kind.SPLIT,
+    Kind.OLD_RULES,
+    Kind.EDIT,
+}
 
 
 def slots_of(workers):
@@ -52,6 +63,8 @@ class WorkerChecks:
             self._at_start.pop(node.machines[what.uuid].target, None)
         if isinstance(what, events.Decided):
             self._note_rivals(node.agent.scheduler.targets.values())
+        if isinstance(what, events.StopMachine) and what.reason == STAYS_UNHEALTHY:
+            self._check_kill(node, what.uuid)
         if not (isinstance(what, events.AskToLeave) and what.by_signal and what.uuid in node.workers):
             return
         worker = node.machines[what.uuid]
@@ -60,7 +73,7 @@ class WorkerChecks:
         self.gave_way_at += [self.storm.clock.now] * bool(what.waiting_target)
         if what.waiting_target or what.reason == NOT_NEEDED:
             self._check_minimum(node, worker)
-        if what.reason == STUCK:
+        if what.reason == Fault.STUCK:
             self._check_stuck(node, worker)
         if what.uuid in vacating:
             self._check_room(node, known.definition, vacating)
@@ -91,6 +104,10 @@ class WorkerChecks:
         )
         is_sound = node.workloads[worker.target].is_listening(node.workers[worker.uuid])
         require(misleads or not is_sound, "a sound worker is called stuck", node.name)
+
+    def _check_kill(self, node, uuid):
+        if (worker := node.workers.get(uuid)) and node.machines[uuid].definition.has_count:
+            require(not worker.jobs, "a worker is killed during a job", node.name)
 
     def _check_room(self, node, target, vacating):
         free = node.whole

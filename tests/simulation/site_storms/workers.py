@@ -41,13 +41,44 @@ class StormWorkload(Workload):
         self.next_one_hangs = False
         self.flaws = {}
         """By worker."""
+        self.frozen, self.quiet, self._cut_off = set(), set(), {}
+        """Workers that take no jobs."""
+
+    def is_cut_off(self, host):
+        return bool(self.storm.suffer(Kind.CUT_OFF, host, self.target.name))
+
+    def reconnect(self):
+        """Let the workers go on whose hosts are no longer cut off."""
+        for worker in [one for one in self._cut_off if not self.is_cut_off(one.factory)]:
+            del self._cut_off[worker]
+            if not worker.is_over:
+                self._take_more(worker)
 
     def ask_to_leave(self, worker, leave_by):
         assert not worker.stays or worker.leave_by == math.inf, "a worker is signalled twice"
-        super().ask_to_leave(worker, leave_by)
+        if self._stands_still(worker):
+            worker.leave_by = leave_by
+        else:
+            super().ask_to_leave(worker, leave_by)
+
+    def _stands_still(self, worker):
+        if worker.stays and self.is_cut_off(worker.factory):
+            self._cut_off[worker] = None
+        return worker in self.frozen or worker in self._cut_off
+
+    def _take_more(self, worker):
+        is_quiet = worker in self.quiet and worker.leave_by == math.inf
+        if is_quiet or self._stands_still(worker):
+            self._listening.pop(worker, None)
+        else:
+            super()._take_more(worker)
+
+    def _job_done(self, worker):
+        if worker not in self.frozen:
+            super()._job_done(worker)
 
     def is_listening(self, worker):
-        return worker in self._listening
+        return worker in self._listening and not (worker in self.quiet or self._stands_still(worker))
 
     def submit(self, jobs):
         self.queue.jobs += jobs

@@ -14,7 +14,7 @@ from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.config.model import Target
-from vacnet.decide.backoff import Scale
+from vacnet.decide.backoff import ANY_SCALE, Scale
 from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.target_status import QueueAnswer, TargetReport, status_of
 from vacnet.gossip.membership import PeerContact
@@ -161,13 +161,13 @@ class SmallSpace:
     def set_facts(self, **facts):
         self.host.set_facts(replace(self.host.facts, **facts))
 
-    def update(self, now=NOW):
+    def update(self, now=NOW, scale=ANY_SCALE):
         """Read all rows, as a decision does first, but start nothing. Return the effects."""
         members = self._hear_others(now)
         effects = []
         for target in self.scheduler.targets.values():
             target.switch_queue(self.host, members.rules, now)
-            effects += target.space.update(self.settings, members, Scale(), Scale, now)
+            effects += target.space.update(self.settings, members, scale, Scale, now)
             target.note_constraint(StartCheck(target, self.capacity, now).first_unmet(), now)
         return effects
 

@@ -30,7 +30,7 @@ from vacnet.agent.long_running.demand import LongRunningDemand
 from vacnet.agent.queues.answers import CountedQueue
 from vacnet.agent.space_target import new_space_target
 from vacnet.config.queue import Queue, QueueKind
-from vacnet.decide.backoff import WindowState
+from vacnet.decide.backoff import Scale, WindowState
 from vacnet.decide.host_order import Fitness
 from vacnet.decide.rule_version import Rules
 from vacnet.gossip.rows import RESERVATION, Asking, BackoffWindow, Hold, Rollout
@@ -190,6 +190,28 @@ def test_a_target_that_its_first_strays_closed_opens_again_when_a_machine_finds_
     space.update()
     space.add_factory("other", make_row(OPEN, proof_at=NOW + 2, proof_started_at=started_at))
     space.update(NOW + 2)
+    assert state(space) is expected
+
+
+@pytest.mark.parametrize(
+    ("proofs", "weighs_evidence", "expected"),
+    [
+        pytest.param(3, True, WindowState.OPEN, id="growing"),
+        pytest.param(0, True, WindowState.BACK_OFF, id="only probing"),
+        pytest.param(3, False, WindowState.BACK_OFF, id="beside an older factory"),
+    ],
+)
+def test_a_target_that_its_first_stray_stopped_from_growing_opens_when_a_machine_finds_work(
+    proofs, weighs_evidence, expected
+):
+    scale = Scale(weighs_evidence=weighs_evidence)
+    space = SmallSpace()
+    space.add_factory("other", make_row(proofs=proofs))
+    find_no_work(space, 1, first_ticket=proofs)
+    space.update(scale=scale)
+    assert state(space) is WindowState.BACK_OFF
+    space.add_factory("other", make_row(proof_at=NOW + 2, proof_started_at=NOW + 1))
+    space.update(NOW + 2, scale)
     assert state(space) is expected
 
 

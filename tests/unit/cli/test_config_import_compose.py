@@ -515,3 +515,20 @@ def test_a_huge_service_takes_little_time(keys):
 def test_the_names_of_services_cannot_control_the_terminal(imported, service):
     imported.file.write_text(json.dumps({"name": "a", "services": {"worker\x1b": {}}}))
     assert "worker\\x1b" in imported.run(service=service).stderr
+
+
+@pytest.mark.parametrize(
+    ("command", "is_advised"),
+    [
+        ("sidekiq", True),
+        ("sidekiq -t 600", False),
+        ("dramatiq app", True),
+        ("dramatiq app --worker-shutdown-timeout 86400000", False),
+    ],
+)
+def test_a_worker_without_a_shutdown_timeout_is_advised_one(imported, command, is_advised):
+    imported({"command": command.split(), "environment": {"REDIS_URL": OUTSIDE}})
+    notes = [one for one in imported.notes if one["key"] == "services.worker.command"]
+    assert len(notes) == is_advised
+    if is_advised:
+        wording.check(f"{notes[0]['text']}; {notes[0]['remedy']}")

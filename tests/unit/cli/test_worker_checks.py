@@ -117,9 +117,13 @@ def test_workers_that_would_return_delayed_jobs_to_rabbitmq_are_reported(
     file = tmp_path / "etc/shop.env"
     file.write_text(file.read_text().replace("redis:", "amqp:"))
     found = problems(f"command = 'true'\n{line}\n{queue(kind, more)}")
-    expect(
-        [one for one in found if one["code"] != "queue.unreachable"], *["queue.no-management"] * is_reported
-    )
+    others = {"queue.unreachable", "worker.repeats-jobs"}
+    expect([one for one in found if one["code"] not in others], *["queue.no-management"] * is_reported)
+
+
+def test_a_worker_whose_stop_would_lose_its_job_is_reported_without_a_queue(problems):
+    found = problems("command = 'env sidekiq -t 600'\ngrace_seconds = 60\nmin_machines_running = 1")
+    expect(found, "worker.grace-too-short")
 
 
 def advice(problems, command, kind, more=""):

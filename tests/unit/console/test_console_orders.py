@@ -8,7 +8,7 @@ from tests import wording
 from tests.support import scenes
 from tests.support.answer_builders import make_factory, make_view
 from tests.support.scenes import NOW
-from vacnet.api.answers import DrainState, HoldState
+from vacnet.api.answers import DrainState, ExecCommand, HoldState
 from vacnet.console import orders
 from vacnet.console.orders import held, progress
 
@@ -30,6 +30,7 @@ NOTHING = DrainState(
     unknown="",
 )
 AWAY = "docker: connection refused"
+MIGRATION = ExecCommand(target="shop", program="python", pid=4711, since=NOW - 900)
 
 
 def _state(**changes):
@@ -50,6 +51,7 @@ LEFT = {
     "deadline near": {"left": ("a",), "last_deadline": NOW + 20},
     "deadline today": {"left": ("a",), "last_deadline": NOW + 900},
     "deadline another day": {"left": ("a",), "last_deadline": NOW + 9 * 86400},
+    "commands": {"commands": (MIGRATION, replace(MIGRATION, program="", pid=4712))},
     "engine away": {"unknown": AWAY},
     "some left, engine away": {"left": ("a",), "unknown": AWAY},
 }

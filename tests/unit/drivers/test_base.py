@@ -68,7 +68,8 @@ def test_a_repeated_failure_is_logged_once():
             with failures.tolerate("measure"):
                 if words:
                     raise ValueError(words)
-    assert [line["error"] for line in told] == ["ValueError: a", "ValueError: a", "ValueError: b"]
+    warned = [line["error"] for line in told if line["log_level"] == "warning"]
+    assert warned == ["ValueError: a", "ValueError: a", "ValueError: b"]
 
 
 async def test_a_thread_that_hangs_holds_up_only_itself():

@@ -319,7 +319,8 @@ async def test_unexpected_errors_end_no_loop_and_are_logged_once(tmp_path):
             docker._run(what, job)
         await eventually(lambda: min(engine.asked.values()) > FAILURES, "each loop has gone on", 60)
         await docker.close()
-    failed = [line["doing"].partition(" ")[0] for line in logs if line["event"] == "engine.round-failed"]
+    warned = [line for line in logs if line["log_level"] == "warning"]
+    failed = [line["doing"].partition(" ")[0] for line in warned if line["event"] == "engine.round-failed"]
     assert sorted(failed) == ["copy", "measure", "measure"]
 
 

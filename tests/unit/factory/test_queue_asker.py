@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from tests import wording
 from vacnet.agent.events import AskQueue
 from vacnet.config.model import Target
 from vacnet.config.sections import FetchSettings
@@ -54,11 +55,27 @@ async def test_a_lasting_failure_gets_its_new_cause_after_a_while(queue):
     assert queue.events == ["queues.bad", "queues.bad"]
 
 
-async def test_the_warning_of_a_command_that_fails_now_and_then_stays(queue):
+async def test_another_kind_of_failure_is_told_within_a_minute(queue):
+    await queue.ask("error")
+    queue.file = queue.file.rename(queue.file.with_name("elsewhere"))
+    await queue.ask("", after=55)
+    assert [problem.code for problem in queue.warnings.about("queues")] == ["queue.command-failed"]
+
+
+async def test_the_warning_of_a_second_outage_ends_with_it(queue):
+    for printed in ("error", "1") * 2:
+        await queue.ask(printed, after=20)
+    assert queue.warnings.about("queues") == ()
+
+
+async def test_the_warning_of_a_command_that_keeps_failing_now_and_then_stays_and_says_so(queue):
     for printed in ("error", "1") * 10:
         await queue.ask(printed)
-    assert queue.events == ["queues.bad", "queues.good", "queues.bad"]
-    await queue.ask("1", after=QUIET_SECONDS)
+    assert queue.events == ["queues.bad", "queues.good"] * 2 + ["queues.bad"]
+    (problem,) = queue.warnings.about("queues")
+    assert problem.code == "queue.keeps-failing"
+    wording.check(problem)
+    await queue.ask("1", after=55)
     assert queue.warnings.about("queues") == ()
 
 

@@ -345,13 +345,28 @@ async def test_a_bad_health_check_blocks_from_the_start_until_it_passes(tmp_path
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize(("period", "events"), [(2, []), (6, ["bad", "good", "bad"])])
+@pytest.mark.parametrize(("period", "events"), [(2, []), (6, ["bad", "good", "bad", "good", "bad"])])
 async def test_a_flapping_health_check_does_not_fill_the_log(tmp_path, period, events):
     host = Host(tmp_path, f"[ $((($(wc -l <runs) - 1) % {period})) -lt {period // 2} ]")
     host.health.note_settings()
     async with running(host.health):
         await until(lambda: len(host.runs()) > 30)
     assert [event.name for event in host.events] == [f"health-command.{name}" for name in events]
+    if events:
+        wording.check(host.warnings.about(Topic.HEALTH))
+
+
+@pytest.mark.parametrize(("tries", "is_shown"), [((0,), False), ((0, 10, 30, 70), True)])
+async def test_the_warning_of_a_prolog_ends_after_its_pause(tmp_path, monkeypatch, tries, is_shown):
+    host = Host(tmp_path, "exit 3")
+    spec = await host.machine()
+    for now in tries:
+        monkeypatch.setattr("vacnet.factory.site_commands.prologs.boot_seconds", lambda now=now: now)
+        with pytest.raises(UnavailableError):
+            await host.prologs.run(spec)
+    monkeypatch.setattr("vacnet.factory.site_commands.prologs.boot_seconds", lambda: tries[-1] + 55)
+    host.prologs.review()
+    assert bool(host.warnings.about(Topic.PROLOGS)) == is_shown
 
 
 async def test_not_here_blocks_without_a_warning_until_the_check_is_removed(tmp_path):

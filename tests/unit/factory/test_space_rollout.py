@@ -60,6 +60,7 @@ async def look(answer, waited=10, trials=None, own=()):
         replace(DONE, outdated=1),
         replace(DONE, on_trial=1),
         replace(DONE, is_vacated=True),
+        replace(DONE, awaits_jobs=True),
         replace(STOPPED, checked_ago=8.0),
     ],
 )

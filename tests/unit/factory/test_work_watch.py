@@ -18,13 +18,14 @@ from vacnet.agent.events import (
     MachineProved,
     MachinesMeasured,
     MachineStarted,
+    QueueAnswered,
     Restored,
     StartMachine,
     Woke,
 )
 from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.readiness import PeerContact
-from vacnet.api.conditions import RECOVERY_SECONDS
+from vacnet.api.conditions import ENDING_SECONDS
 from vacnet.config.model import Proof, Target
 from vacnet.factory.health import work
 from vacnet.factory.health.warnings import Warnings
@@ -128,8 +129,8 @@ async def test_an_empty_queue_and_work_are_no_fault(said, monkeypatch):
 async def test_the_warning_ends_when_machines_do_better_for_a_while():
     site = Site()
     await site.run(LONG, NO_SQUID)
-    assert await site.run(RECOVERY_SECONDS / 2, DONE)
-    assert await site.run(3 * RECOVERY_SECONDS, DONE) == ()
+    assert await site.run(ENDING_SECONDS / 2, DONE)
+    assert await site.run(3 * ENDING_SECONDS, DONE) == ()
     assert [event.name for event in site.told] == ["machines.bad", "machines.good"]
 
 
@@ -139,7 +140,19 @@ async def test_machines_that_seem_to_work_and_then_fail_do_not_end_the_warning()
     site.life = 400.0
     site.load = 1.0
     await site.run(2 * LONG, NO_SQUID)
-    assert [event.name for event in site.told] == ["machines.bad"]
+    assert {event.name for event in site.told} == {"machines.bad"}
+
+
+async def test_a_warning_that_waits_for_the_next_failure_says_so():
+    site = Site()
+    await site.run(LONG, NO_SQUID)
+    site.life = 10 * LONG
+    site.load = 1.0
+    while not site.ends:
+        await site.run(5.0, NO_SQUID)
+    (problem,) = await site.run(300.0, NO_SQUID)
+    assert problem.code == "target.kept-failing"
+    wording.check(problem)
 
 
 async def test_machines_that_seem_to_work_and_do_end_the_warning():
@@ -180,6 +193,14 @@ async def test_a_host_too_small_for_every_target_says_so():
     assert problem.code == "idle.too-small"
     wording.check(problem)
     assert well == [(), ()]
+
+
+async def test_jobs_that_stand_still_for_a_cause_without_a_condition_are_a_warning():
+    site = Site(target_share=0.0, work_command="/bin/count")
+    for _ in range(34):
+        await site.run(10.0, DONE)
+        site.agent.handle(QueueAnswered("atlas", 3), site.now)
+    assert [event.name for event in site.told] == ["standstill.bad"]
 
 
 async def test_a_factory_that_settles_for_ever_says_so():

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import structs
 
-from vacnet.gossip import codec, constants, messages, wire_rows
+from vacnet.gossip import codec, constants, evidence_rows, messages, wire_rows
 from vacnet.gossip.broadcast import ChangeSize, compare_factory_rows, compare_target_rows
 from vacnet.gossip.packed import Entry, Evidence, pack, unpack
 from vacnet.gossip.replication import batches, origins, pages
@@ -28,10 +28,11 @@ from vacnet.gossip.rows import (
 )
 from vacnet.gossip.security import Reject, Rejected
 from vacnet.gossip.table import Table, TargetRows
-from vacnet.gossip.worker_rows import Jobs, Replaced, Workers
+from vacnet.gossip.worker_rows import Jobs, Lost, Replaced, Workers
 
 NOW = 5000.0
 COUNTS = st.integers(0, 100_000)
+FEW = st.integers(0, 1000)
 TIMES = st.none() | st.floats(0.0, NOW)
 STEPS = st.integers(0, 10_000).map(lambda tenths: tenths / 10)
 NAMES = st.text("abcdefghijklmnopqrstuvwxyz0123456789-.", min_size=1, max_size=63)
@@ -75,6 +76,7 @@ ROWS = st.builds(
     jobs=st.none() | st.builds(Jobs, done_per_minute=st.none() | COUNTS, oldest_seconds=st.none() | COUNTS),
     replaced=st.none() | st.builds(Replaced, streak=st.integers(0, 127), successor_works=st.booleans()),
     replaced_at=TIMES,
+    lost=st.none() | st.builds(Lost, st.integers(1, 65535), COUNTS),
     version=COUNTS,
     runs_version=st.booleans(),
     wants_trial=st.booleans(),
@@ -86,6 +88,9 @@ ROWS = st.builds(
         outdated=st.integers(0, 65535),
         failed=st.integers(0, 9),
         stopped=st.booleans(),
+        awaits_jobs=st.booleans(),
+        evidence=st.none()
+        | st.builds(evidence_rows.Evidence, record=st.builds(evidence_rows.Attempts.of_ended, FEW, FEW)),
     ),
     claim_at=TIMES,
     message_code=st.integers(0, 999),
@@ -162,6 +167,7 @@ LONGEST = TargetRow(
               oldest_seconds=1 << 40),
     version=1 << 40, runs_version=True, wants_trial=True,
     empty_seconds=4e8, empty_cpu_seconds=4e8, machines_waiting=1 << 40, proven_earlier=1 << 40,
+    lost=Lost(1 << 40, 1 << 40),
 )  # fmt: skip
 PILOTS = TargetRow(
     target="t",
@@ -363,10 +369,11 @@ def test_the_longest_rows_of_the_longest_names_fit_into_datagrams():
 def test_a_row_without_use_is_sent_without_its_field():
     row = structs.replace(LONGEST, use=None, running=NOT_COUNTED, rollout=Rollout(), workers=None, version=0)
     row = structs.replace(row, empty_seconds=0, empty_cpu_seconds=0, machines_waiting=0, proven_earlier=0)
-    wire = codec.target_to_wire(structs.replace(row, jobs=None, replaced=None, replaced_at=None), 1, NOW)
+    row = structs.replace(row, jobs=None, replaced=None, replaced_at=None, lost=None)
+    wire = codec.target_to_wire(row, 1, NOW)
     message = messages.Announce(0, 1, 1, urgent=False, factory=None, rows=[wire])
     (sent,) = msgspec.msgpack.decode(messages.encode(message))[5]
-    assert len(sent) == len(wire.__struct_fields__) - 9
+    assert len(sent) == len(wire.__struct_fields__) - 10
     assert messages.decode(messages.Type.ANN, messages.encode(message)) == message
 
 

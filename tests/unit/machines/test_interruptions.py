@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests import wording
 from tests.unit.machines.test_long_running_workers import ASK, STAYING
 from tools.waiting import eventually
-from vacnet.api.conditions import MEMORY_KILL_SECONDS, OUTDATED_SIGNAL_SECONDS, UNHANDLED_SIGNAL_SECONDS
+from vacnet.api.conditions import ENDING_SECONDS, MEMORY_KILL_SECONDS, UNHANDLED_SIGNAL_SECONDS
 from vacnet.machines.driver import Reaction, StopSignal, Usage
 from vacnet.machines.steps import HANDLER_DUE
 
@@ -111,12 +111,41 @@ async def test_the_signal_warning_outlives_a_restart_and_ends_with_a_sound_worke
         assert not _problems(manager)
 
 
+async def test_one_slow_start_of_workers_that_have_handled_the_signal_is_no_warning_but_two_are(harness):
+    async with harness.running() as manager:
+        await _leave(harness, manager, Reaction.HANDLED)
+    await harness.record.flush()
+    async with harness.running() as manager:
+        await _leave(harness, manager, Reaction.KILLED, uuid="uuid-2")
+        assert not _problems(manager)
+        await _leave(harness, manager, Reaction.KILLED, uuid="uuid-3")
+        assert _problems(manager)
+
+
+async def test_a_worker_that_has_reported_and_lacks_a_handler_is_never_taken_for_slow(harness):
+    async with harness.running() as manager:
+        await _leave(harness, manager, Reaction.HANDLED)
+        manager.kills.note_report("uuid-2", STAYING)
+        await _leave(harness, manager, Reaction.KILLED, uuid="uuid-2")
+        manager.kills.note_report("uuid-3", STAYING)
+        assert _problems(manager)
+
+
+async def test_the_warning_of_a_worker_that_never_reported_ends_when_one_like_it_does(harness):
+    async with harness.running() as manager:
+        await _leave(harness, manager, Reaction.KILLED)
+        manager.kills.note_report("uuid-2", replace(STAYING, revision=b"older"))
+        assert _problems(manager)
+        manager.kills.note_report("uuid-3", STAYING)
+        assert not _problems(manager)
+
+
 @pytest.mark.parametrize(
     ("changes", "seconds"),
     [
         ({}, UNHANDLED_SIGNAL_SECONDS),
-        ({"revision": b"new"}, OUTDATED_SIGNAL_SECONDS),
-        ({"stop_signal": "SIGINT"}, OUTDATED_SIGNAL_SECONDS),
+        ({"revision": b"new"}, ENDING_SECONDS),
+        ({"stop_signal": "SIGINT"}, ENDING_SECONDS),
     ],
 )
 async def test_the_signal_warning_expires_sooner_if_the_target_has_changed(harness, changes, seconds):

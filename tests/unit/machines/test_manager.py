@@ -5,6 +5,7 @@ import errno
 from datetime import datetime
 
 import pytest
+import structlog.testing
 from msgspec import structs
 from msgspec.structs import replace
 
@@ -443,8 +444,10 @@ async def test_an_object_that_cannot_be_read_is_told_of_every_ten_minutes(harnes
     harness.engine.objects["1_t_00"] = ToyObject(_leftover("1_t_00"), None)
     async with harness.running():
         looks = harness.engine.looks
-        await eventually(lambda: harness.engine.looks > looks + 5)
+        with structlog.testing.capture_logs() as lines:
+            await eventually(lambda: harness.engine.looks > looks + 5)
         assert told() == ["ValueError: odd labels"]
+        assert ("machine.unread", "debug") in [(line["event"], line["log_level"]) for line in lines]
         harness.clock.boot += 600
         await eventually(lambda: len(told()) == 2)
 

@@ -14,6 +14,7 @@ from vacnet.agent.long_running.evidence import HostEvidence, SpaceEvidence
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.workers.news import Results, WorkerReport
 from vacnet.config.libraries.recognise import explains_no_reports
+from vacnet.decide.job_results import Round
 from vacnet.decide.rollout import LASTING_SECONDS
 from vacnet.gossip.evidence_rows import Concern
 
@@ -48,15 +49,19 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
     has_outdated: bool
     is_accepted: bool
     """Whether workers have passed, and there is nothing left to compare them with."""
+    worse_than_record: Round | None = None
+    """The jobs of both versions, if the new one does worse than the old one did."""
+    awaits_jobs: bool = False
+    """Whether the rollout waits for that comparison."""
     may_pass_early: bool
     """Not if the admin has set `fizzle_seconds`."""
     now: float
 
     def suspicion(self, worker: OwnMachine, old_jobs_before: int) -> Concern:
         """`old_jobs_before` is the count of the space when the worker began to report."""
-        if self.is_accepted:
+        if self.is_accepted and not self.fails_by_record:
             return Concern.NONE
-        if self._fails_jobs(worker):
+        if self.fails_by_record or self._fails_jobs(worker):
             return Concern.FAILED_JOBS
         if worker.activity.passes_check is False and self._is_check_trusted(worker):
             return Concern.HEALTH
@@ -68,6 +73,11 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
             is_excused = explains_no_reports(worker.definition) and not worker.activity.has_reported
             return Concern.NO_REPORT if is_expected and not is_excused else Concern.NONE
         return Concern.NO_JOBS if self._is_passed_over(worker, old_jobs_before) else Concern.NONE
+
+    @property
+    def fails_by_record(self) -> bool:
+        """That is a verdict on the version, and so on each of its workers."""
+        return self.awaits_jobs and self.worse_than_record is not None
 
     def _fails_jobs(self, worker: OwnMachine) -> bool:
         old = self.space.old

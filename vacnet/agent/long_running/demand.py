@@ -15,8 +15,8 @@ from vacnet.agent.long_running import exits
 from vacnet.agent.long_running.census import census_of_space, leaving_of
 from vacnet.agent.long_running.idle import Idle, StartUp
 from vacnet.agent.long_running.load import Keep, Need, Reading
+from vacnet.agent.long_running.lost import LostWorkers
 from vacnet.agent.long_running.plan import Limits, Plan, Wanted, plan
-from vacnet.agent.long_running.silent import SilentWorkers
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.asking import GAP_SECONDS_MIN
 from vacnet.config.model import Target
@@ -46,7 +46,7 @@ class LongRunningDemand(DemandSource):
     keep: Keep = msgspec.field(default_factory=Keep)
     idle: Idle = msgspec.field(default_factory=Idle)
     _start_up: StartUp = msgspec.field(default_factory=StartUp)
-    _silent: SilentWorkers = msgspec.field(default_factory=SilentWorkers)
+    _lost: LostWorkers = msgspec.field(default_factory=LostWorkers)
     _answer: QueueAnswer | None = None
     """The last one that was read; None while no answer counts."""
     _was_unanswered: bool = False
@@ -82,7 +82,8 @@ class LongRunningDemand(DemandSource):
 
     @property
     def needs_every_answer(self) -> bool:
-        return self.keep.slots > 0 or self.idle.is_wary  # each may be a step down
+        may_step_down = self.keep.slots > 0 or self.idle.is_wary
+        return may_step_down or self.local.queue.failures > 0  # it may show that this host is cut off
 
     def prepare(self, machine: OwnMachine, status: TargetStatus) -> Target:
         count_as_worker(machine)
@@ -139,7 +140,8 @@ class LongRunningDemand(DemandSource):
             self.idle.note_loss(now)
         self._start_up.note_workers(self._slots, slots, self._answer.waiting if self._answer else 0, now)
         self._slots = slots
-        self._silent.follow(status, now)
+        self._lost.follow(status, now)
+        local.queue.follow_others(status, now)
         if not local.queue.has_answer(status, now):
             self._answer = None
             self._was_unanswered |= local.queue.since is not None and now >= local.queue.expires_at(status)
@@ -159,7 +161,7 @@ class LongRunningDemand(DemandSource):
         return self._start_up.is_first
 
     def next_change(self, now: float) -> float:
-        return max(now, self._silent.lost_at)
+        return max(now, self._lost.lost_at)
 
     def _is_new(self, answer: QueueAnswer) -> bool:
         last = self._answer
@@ -176,7 +178,7 @@ class LongRunningDemand(DemandSource):
         self._was_unanswered = False
         since = status.answer.asked_at - SAME_SECONDS
         self._started_at = {factory: at for factory, at in self._started_at.items() if at > since}
-        reading = _reading_of(status)
+        reading = _reading_of(status, self._lost.uncounted(status).workers)
         failed_tries = need.failed_tries
         need.read(target, reading)
         self.keep.read(target, reading, need.slots)
@@ -199,7 +201,7 @@ class LongRunningDemand(DemandSource):
 
     def _minimum(self, status: TargetStatus, replacement: Replacement) -> int:
         """Return the minimum on live hosts; one more while a worker moves and the new one starts up."""
-        minimum = status.target.min_machines_running - self._silent.expected_back
+        minimum = status.target.min_machines_running - self._lost.expected_back
         is_moving = status.workers > max(minimum, status.proven_running) and not replacement.is_active
         return minimum + 1 if minimum and (self.takes_over or is_moving) else minimum
 
@@ -220,7 +222,8 @@ class LongRunningDemand(DemandSource):
             minimum,
         )
         census = census_of_space(status, replacement)
-        return plan(replace(census, leaving=census.leaving - self._silent.lost), wanted, limits, replacement)
+        census = replace(census, leaving=census.leaving - self._lost.uncounted(status).machines)
+        return plan(census, wanted, limits, replacement)
 
     @property
     def _kind(self) -> DemandKind:
@@ -229,7 +232,10 @@ class LongRunningDemand(DemandSource):
         return DemandKind.LONG_RUNNING if self._answer else DemandKind.UNANSWERED
 
     def apply(self, status: TargetStatus, replacement: Replacement, now: float) -> TargetStatus:
-        """Return the status with the missing workers."""
+        """Return the status with the missing workers, and without the work of lost ones."""
+        lost = self._lost.uncounted(status)
+        if lost.work:
+            status = replace(status, work=max(0.0, status.work - lost.work))
         has_minimum = status.target.min_machines_running > 0
         if self._answer is None and now < self.local.queue.expires_at(status) and not has_minimum:
             return self.local.queue.without_answer(status, now)
@@ -241,7 +247,8 @@ class LongRunningDemand(DemandSource):
             unserved=missing,
             wanted=planned.start,
             for_minimum=for_minimum,
-            lost=self._silent.lost,
+            lost=lost.machines,
+            processors_lost=lost.processors,
         )
         if self._answer:
             demand = self._with_answer(demand, status, self._answer)
@@ -257,7 +264,7 @@ class LongRunningDemand(DemandSource):
         each = status.target.slots_each
         kept = max(self.need.slots, self.keep.slots, target.min_machines_running * each)
         may_add_spares = not demand.unserved and not status.needs_probe
-        idle = self.idle.count(status)
+        idle = 0 if self.keep.held_jobs.forbid_leaving else self.idle.count(status)
         return replace(
             demand,
             waiting=answer.waiting,
@@ -270,12 +277,15 @@ class LongRunningDemand(DemandSource):
         )
 
     def _for_minimum(self, status: TargetStatus, replacement: Replacement) -> int:
-        """Return how many workers it lacks. One more counts if a worker has to make way for it."""
+        """Return how many workers it lacks. One more counts if a worker has to make way for it.
+
+        These go before all other targets. A lost worker still has its room, so its successor does not.
+        """
         if not (minimum := status.target.min_machines_running):
             return 0
         if replacement.is_active or self.takes_over is TakeOver.FROM_DOUBTED:
             minimum += 1
-        return max(0, minimum - status.workers)
+        return max(0, minimum - status.workers - status.machines_lost)
 
 
 def count_as_worker(machine: OwnMachine) -> None:
@@ -288,11 +298,11 @@ def counts_all_running(status: TargetStatus) -> bool:
     return NOT_COUNTED < status.answer.running < RUNNING_MAX and not status.target.hides_running_jobs
 
 
-def _reading_of(status: TargetStatus) -> Reading:
+def _reading_of(status: TargetStatus, lost: int) -> Reading:
     answer = status.answer
     slots = status.jobs_unproven
     each = status.target.slots_each
-    leaving = leaving_of(status)  # each has at least one job, or it would have gone
+    leaving = leaving_of(status) - lost  # each has at least one job, or it would have gone
     is_exact = counts_all_running(status) and not (leaving and each > 1)
     busy = 0 if is_exact else status.jobs_running  # the queue's count is newer
     return Reading(

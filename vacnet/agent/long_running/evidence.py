@@ -130,14 +130,14 @@ class SpaceEvidence(msgspec.Struct):
     """Whether old workers are idle although jobs wait; or were, if there are none any more."""
     _last: Mapping[str, Evidence] = {}
 
-    def read(self, rows: Mapping[str, Evidence], now: float, *, jobs_wait: bool) -> None:
-        """Take the present rows, by factory."""
-        if rows != self._last:
-            self._add(rows, now)
+    def read(self, rows: Mapping[str, Evidence], now: float, *, jobs_wait: bool) -> Attempts:
+        """Take the present rows, by factory; return the attempts of new workers since the last call."""
+        new = Attempts() if rows == self._last else self._add(rows, now)
         if self.old.count:
             self.old_leave_jobs = jobs_wait and self.old.quiet > 0
+        return new
 
-    def _add(self, rows: Mapping[str, Evidence], now: float) -> None:
+    def _add(self, rows: Mapping[str, Evidence], now: float) -> Attempts:
         new = old = Attempts()
         for factory, row in rows.items():
             last = self._last.get(factory, row)
@@ -150,6 +150,7 @@ class SpaceEvidence(msgspec.Struct):
         self.old = _sum_of([row.old_workers for row in rows.values()])
         self.has_worked = any(row.has_worked for row in rows.values())
         self._last = rows
+        return new
 
 
 def _sum_of(hosts: Collection[OldWorkers]) -> OldWorkers:

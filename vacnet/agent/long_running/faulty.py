@@ -1,4 +1,4 @@
-"""Chooses the stuck or unhealthy worker that this host replaces, if it is this host's turn.
+"""Chooses the faulty worker that this host replaces, if it is this host's turn.
 
 The cause may be outside the workers, so the space replaces one at a time (`workers/replacements.py`). The
 turn goes to the host that has waited longest since its last one, which all hosts can tell from the rows.
@@ -12,8 +12,33 @@ from collections.abc import Sequence
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.long_running.plan import Plan
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.queues.asking import RETRY_SECONDS
 from vacnet.agent.workers.activity import ANNOUNCE_SECONDS
 from vacnet.decide import tickets
+
+CHECK_SECONDS = 15.0
+"""A host that has had workers for so long, and cannot read their reports, polls their queue itself."""
+CUT_OFF_SECONDS = 45.0
+"""For so long jobs may wait while only other hosts reach the queue."""
+
+
+def follow_cut_off(target: ScheduledTarget, workers: Sequence[OwnMachine], now: float) -> float:
+    """Mark the workers of a host that cannot reach their queue as faulty; return when to look again."""
+    queue = target.local.queue
+    waiting_since = target.space.backlog.since if workers and target.demand.waiting else math.inf
+    check_at = math.inf
+    if workers and queue.shares_way and not (target.watch.is_readable or queue.failures):
+        oldest_at = min(one.created_at for one in workers)
+        check_at = max(oldest_at + CHECK_SECONDS, queue.asked_at + RETRY_SECONDS)
+    if now >= check_at:
+        queue.ask_out_of_turn(now)
+    due = max(queue.cut_off_since, waiting_since) + CUT_OFF_SECONDS
+    for worker in workers:
+        if worker.activity.is_cut_off != (now >= due):
+            worker.activity.is_cut_off = now >= due
+            target.local.invalidate_counts()
+            target.space.mark_changed()
+    return min((at for at in (check_at, due) if at > now), default=math.inf)
 
 
 def follow_replacements(target: ScheduledTarget) -> None:

@@ -43,13 +43,17 @@ class Idle(msgspec.Struct):
     def count(self, status: TargetStatus) -> int:
         """Return how many of the workers seem to have no job, and are above the minimum.
 
-        The queue counts jobs, not workers. That jobs share a worker is known only if all report.
+        The queue counts jobs, not workers. That jobs share a worker, or were left behind by dead ones, is
+        known only if all report.
         """
         if self._last is None or not self._is_empty:
             return 0
         busy = self._last.held  # at worst, each job has a worker of its own
-        if status.target.slots_each > 1 and status.workers_reporting == status.workers:
+        all_report = status.workers_reporting == status.workers
+        if all_report and status.target.slots_each > 1:
             busy = min(busy, max(1, status.workers_occupied))
+        elif all_report and not self._last.is_exact:
+            busy = min(busy, max(1, status.workers_occupied, status.jobs_running))
         return max(0, status.workers - max(busy, status.target.min_machines_running))
 
     @property

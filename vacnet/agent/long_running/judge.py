@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.long_running.concerns import FAILURES_MIN, Look, fails_all_jobs, results_of
 from vacnet.agent.long_running.evidence import HostEvidence, SpaceEvidence
+from vacnet.agent.long_running.succession import Succession
 from vacnet.agent.long_running.trials import State, Trial
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.space_target import SpaceTarget
-from vacnet.gossip.evidence_rows import Concern
+from vacnet.gossip.evidence_rows import Concern, Evidence
 
 RETRIAL_SECONDS = 15.0
 """A trial that begins again lasts until the worker's reports, and those of other hosts, are known."""
@@ -25,6 +27,11 @@ class Judge(msgspec.Struct):
     """Workers whose trial was cut short. They are no measure for others, and are tried again if current."""
     evidence: HostEvidence = msgspec.field(default_factory=HostEvidence)
     space_evidence: SpaceEvidence = msgspec.field(default_factory=SpaceEvidence)
+    succession: Succession = msgspec.field(default_factory=Succession)
+
+    @property
+    def row(self) -> Evidence:
+        return replace(self.evidence.row, record=self.succession.own_record)
 
     def begin_trial(self, machine: OwnMachine, now: float) -> None:
         if machine.uuid in self.unjudged:
@@ -50,6 +57,7 @@ class Judge(msgspec.Struct):
     def forget_old_workers(self) -> None:
         self.evidence = HostEvidence()
         self.space_evidence = SpaceEvidence()
+        self.succession.end_comparison()
 
     def is_suspected(self, machine: OwnMachine) -> bool:
         trial = self.trials.get(machine.uuid)
@@ -92,10 +100,17 @@ class Judge(msgspec.Struct):
         if is_judging:
             self._look_at_old(space.local, now)
             rows = {name: one.row.rollout.evidence for name, one in space.totals.rollouts.items()}
-            rows[space.factory] = self.evidence.row
-            self.space_evidence.read(
-                {name: row for name, row in rows.items() if row}, now, jobs_wait=jobs_wait
-            )
+            others = {name: row for name, row in rows.items() if row}
+            everyone = others | {space.factory: self.evidence.row}
+            new = self.space_evidence.read(everyone, now, jobs_wait=jobs_wait)
+            records = {name: row.record for name, row in others.items()}
+            self.succession.read_space(new, records, now, has_old_workers=self.space_evidence.old.count > 0)
+        self.succession.review(
+            now,
+            is_judging=is_judging,
+            has_outdated=space.replacement.outdated_serving > 0,
+            old_job_at=self.space_evidence.old_job_at,
+        )
         return Look(
             host=self.evidence,
             space=self.space_evidence,
@@ -105,6 +120,8 @@ class Judge(msgspec.Struct):
             has_outdated=space.replacement.outdated > 0,
             is_accepted=not is_judging
             or (space.replacement.passed > 0 and not self.space_evidence.old.count),
+            worse_than_record=self.succession.worse,
+            awaits_jobs=self.succession.awaits_jobs,
             may_pass_early="fizzle_seconds" not in space.local.target.places,
             now=now,
         )

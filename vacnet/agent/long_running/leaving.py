@@ -16,7 +16,7 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.events import AskToLeave
 from vacnet.agent.long_running.census import Group, census_of_host
-from vacnet.agent.long_running.faulty import follow_replacements, next_faulty
+from vacnet.agent.long_running.faulty import follow_cut_off, follow_replacements, next_faulty
 from vacnet.agent.long_running.minimum import own_minimum
 from vacnet.agent.long_running.own_part import choose, own_cut
 from vacnet.agent.long_running.plan import Cut, Plan, Why, over_cap
@@ -33,8 +33,6 @@ OLD = "its time is nearly up"
 OUTDATED = "it is outdated"
 FAILED_TRIAL = "it has failed its trial"
 EDITED = "its target's workers no longer stay"
-STUCK = "it takes no jobs"
-UNHEALTHY = "worker_health_command fails"
 NOT_WANTED = {
     Rule.SHARE_NONE: "its target has no share",
     Rule.HOLD_SPACE: "its target is held",
@@ -42,7 +40,14 @@ NOT_WANTED = {
     Rule.HEALTH_FAILED: "health_command fails",
     Rule.HEALTH_NOT_HERE: "health_command says so",
 }
-CANNOT_CREATE = (Rule.ENGINE_AWAY, Rule.CVMFS_AWAY, Rule.CREDENTIALS_AWAY, Rule.FILES_AWAY, Rule.FIT_NEVER)
+CANNOT_CREATE = (
+    Rule.ENGINE_AWAY,
+    Rule.CVMFS_AWAY,
+    Rule.CREDENTIALS_AWAY,
+    Rule.QUEUE_AWAY,
+    Rule.FILES_AWAY,
+    Rule.FIT_NEVER,
+)
 LAST_PART = 0.1
 """A worker is asked when once to twice this part of its life is left, so that not all go together."""
 LOTS = 1024
@@ -72,6 +77,7 @@ class Leaving(msgspec.Struct):
         """
         target = self.target
         workers = [one for one in target.local.unfinished() if one.is_serving]
+        self.due = follow_cut_off(target, workers, self.now)
         follow_replacements(target)
         is_rolling_out = target.rollout.is_active or target.rollout.is_stopped
         if (workers or is_rolling_out) and (reason := self._why_none_stays()):
@@ -116,7 +122,10 @@ class Leaving(msgspec.Struct):
         return space.plan(slots_to_move=slots_to_move, can_start=self._can_start_anywhere())
 
     def _can_start_anywhere(self) -> bool:
-        """Return whether a new worker would run. Failures say nothing once no more workers are tried."""
+        """Return whether a new worker would run. Failures say nothing once no more workers are tried.
+
+        A veto keeps only the last worker, because the others may have the memory or the disk that is short.
+        """
         target = self.target
         local = self.target.local
         is_trying = target.demand.wanted or target.demand.spare_wanted or local.counts(self.now).row.unproven
@@ -126,7 +135,8 @@ class Leaving(msgspec.Struct):
         has_failed = is_trying and (
             local.back_off.count or local.not_made_seconds or local.self_check.failed_jobs.count
         )
-        if not (has_failed or any(CONSTRAINTS[rule](check) for rule in CANNOT_CREATE)):
+        keeps_last = check.host.vetoes and target.status.workers <= 1
+        if not (has_failed or keeps_last or any(CONSTRAINTS[rule](check) for rule in CANNOT_CREATE)):
             return True
         return any(one.live and not one.row.doubted for one in target.space.others())
 
@@ -189,7 +199,7 @@ class Leaving(msgspec.Struct):
             return []
         self.target.watch.replacements.record(machine, self.now)
         self.target.space.source.woken()
-        return [self._ask(machine, UNHEALTHY if machine.activity.is_unhealthy else STUCK)]
+        return [self._ask(machine)]
 
     def _is_old(self, machine: OwnMachine, *, retires: bool) -> bool:
         """Return whether a worker is near a deadline. The built-in one kills nothing, so it can wait.
@@ -216,8 +226,11 @@ class Leaving(msgspec.Struct):
             self.due = min(self.due, old_at)
         return self.now >= old_at
 
-    def _ask(self, machine: OwnMachine, reason: str) -> AskToLeave:
-        machine.was_stuck = machine.activity.is_faulty and machine.activity.running == 0
+    def _ask(self, machine: OwnMachine, reason: str = "") -> AskToLeave:
+        """Ask a worker to leave. A fault overrules the `reason`, so that a worker that stays is lost."""
+        fault = machine.activity.fault
+        reason = str(fault or reason)
+        machine.note_fault(fault, self.now)
         self.target.local.ask_to_leave(machine, self.now)
         self.target.space.mark_changed()
         self.due = self.now

@@ -16,6 +16,7 @@ from collections import deque
 
 import msgspec
 
+from vacnet.config.libraries.recognise import may_drop_held_jobs
 from vacnet.config.model import Target
 from vacnet.decide.target_status import QueueAnswer
 
@@ -25,6 +26,8 @@ STEP_SECONDS = 4.5
 """The least time between two steps; just below the built-in `work_seconds`."""
 DRAIN_SECONDS = 10.0
 """No step is taken if the queue will be empty in this time anyway."""
+BACKLOG_SECONDS = 60.0
+"""A step quadruples the workers if the count falls, but would take longer than this to reach zero."""
 CONFIRM_SECONDS = 0.8
 """Where running jobs are not counted, an idle worker gets this long to take a job before another starts."""
 TRIES = 3
@@ -41,6 +44,10 @@ MISTAKE_PART = 0.5
 """A step down was a mistake if jobs wait again within this part of `idle_seconds`."""
 PATIENCE_FACTOR = 4
 PATIENCE_MAX = 64
+STATISTICS_SECONDS = 15.0
+"""RabbitMQ's management API may take this long to show that a worker holds a job."""
+HELD_SECONDS = 1800.0
+"""RabbitMQ's usual `consumer_timeout`. No worker holds the same job for longer."""
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -92,6 +99,7 @@ class Need(msgspec.Struct):
     _written_off: int = 0
     """Slots that have taken no job in time. They count as busy."""
     _ceiling: int = 0
+    _waiting_at_step: int = 0
     _stepped_at: float = -math.inf
 
     @property
@@ -180,13 +188,38 @@ class Need(msgspec.Struct):
         pause = max(STEP_SECONDS, self._stepped_at - self.moved_at if slots >= self._ceiling else 0.0)
         if self._waiting_since == math.inf:
             self._waiting_since = self._stepped_at = at
+            self._waiting_at_step = reading.answer.waiting
             self._ceiling = slots + max(slots, FIRST_STEP * target.slots_each)
         elif needed > self._ceiling and not drains and at >= self._stepped_at + pause:
-            self._ceiling = 2 * self._ceiling
+            self._ceiling *= 4 if self._has_long_backlog(reading.answer) else 2
             self._stepped_at = at
+            self._waiting_at_step = reading.answer.waiting
         is_sure = reading.is_exact or not slots or at >= self._waiting_since + CONFIRM_SECONDS
         self.slots = min(needed, max(slots, self._ceiling if is_sure else 0))
         self.is_settled = self.slots == needed
+
+    def _has_long_backlog(self, answer: QueueAnswer) -> bool:
+        """Return whether the fall of the count since the last step shows that the jobs are not tiny."""
+        fall = self._waiting_at_step - answer.waiting
+        return 0 < fall * BACKLOG_SECONDS < answer.waiting * (answer.at - self._stepped_at)
+
+
+class HeldJobs(msgspec.Struct):
+    """Jobs that would run again if their worker were asked to leave. RabbitMQ does not say who has them."""
+
+    forbid_leaving: bool = False
+    """This has a limit, because some applications always have a delayed job or a retry."""
+    _waited_at: float = -math.inf
+    _held_since: float = math.inf
+
+    def read(self, target: Target, answer: QueueAnswer) -> None:
+        at = answer.at
+        if answer.waiting:
+            self._waited_at = at
+        self._held_since = min(self._held_since, at) if answer.running > 0 else math.inf
+        is_held = answer.running > 0 and at < max(self._held_since, self._waited_at) + HELD_SECONDS
+        may_be_held = is_held or at < self._waited_at + STATISTICS_SECONDS
+        self.forbid_leaving = may_be_held and may_drop_held_jobs(target)
 
 
 class Keep(msgspec.Struct):
@@ -199,6 +232,7 @@ class Keep(msgspec.Struct):
     slots: int = 0
     patience: int = 1
     """Multiplies the time for which use counts. It grows when workers that seemed idle were not."""
+    held_jobs: HeldJobs = msgspec.field(default_factory=HeldJobs)
     _peaks: deque[tuple[float, int]] = msgspec.field(default_factory=deque)
     """When so many slots were last in use; the greatest first."""
     _used_at: float = -math.inf
@@ -227,9 +261,12 @@ class Keep(msgspec.Struct):
         while self._peaks[0][0] <= at - self.seconds(target):
             self._peaks.popleft()
         peak = max(self._peaks[0][1], int(at < self._used_at + target.idle_seconds))
+        self.held_jobs.read(target, reading.answer)
         if self.slots <= peak:
             self.slots = peak
             self._step = 0
+        elif self.held_jobs.forbid_leaving:
+            return
         elif self._stepped_at is None or at >= self._stepped_at + self.seconds(target) / SHRINK_STEPS:
             self._step = max(2 * self._step, target.slots_each, int(FIRST_PART * self.slots))
             self.slots = max(peak, self.slots - self._step, self.slots // 2)

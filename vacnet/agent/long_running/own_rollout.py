@@ -4,6 +4,7 @@ It joins the parts, and carries out the steps of their two tables:
 
 - `phase`: how far the space is, and so for how long verdicts count.
 - `trials`, which `judge` keeps: how each successor stands.
+- `succession`, which it keeps too: how the version does against the record of the one before.
 - `verdicts`: how many have passed and failed.
 - `vacancies`: the room that outdated machines have given up.
 - `at_start`: the workers from which the floor is taken. Only this part is saved.
@@ -93,7 +94,12 @@ class OwnRollout(msgspec.Struct):
         """Begin again if the target runs something else now; return whether it does."""
         before = self.revision
         self.revision = local.target.revision or before
-        if before in {b"", self.revision}:
+        if before == self.revision:
+            return False
+        succession = self.judge.succession
+        is_unsettled = self.is_stopped or (self.is_judging and succession.is_open)
+        succession.follow_revision(self.revision, is_accepted=not is_unsettled)
+        if not before:
             return False
         if self.verdicts.has_failures:  # that was the revision's fault, although no other host has tried it
             local.self_check = SelfCheck(saved_suspicion=local.self_check.saved_suspicion)
@@ -123,6 +129,10 @@ class OwnRollout(msgspec.Struct):
             self.verdicts.forget_early_ends()
         self.verdicts.has_fault_anywhere = bool(sums.fault)
         self.at_start.follow(self.revision, now, is_active=self.is_active)
+
+    def read_reports(self, local: LocalTarget, adopted_at: float, now: float) -> None:
+        self.judge.read_reports(local, adopted_at, now)
+        self.judge.succession.read_reports(local.unfinished(), now, is_judging=self.is_judging)
 
     def _forget_passes(self) -> None:
         self.verdicts.forget_passes()
@@ -155,7 +165,7 @@ class OwnRollout(msgspec.Struct):
             return False
         if trial := self.judge.trials.get(machine.uuid):
             return not (trial.has_passed or self.stands_by)
-        is_doubted = self.is_active or self.verdicts.doubts_new_workers
+        is_doubted = self.is_active or self.judge.succession.awaits_jobs or self.verdicts.doubts_new_workers
         is_due = machine.uuid in self.judge.unjudged or (is_doubted and now < passes_at(machine))
         return is_due and self._is_current(machine)
 
@@ -203,7 +213,7 @@ class OwnRollout(msgspec.Struct):
             if works:
                 self.verdicts.note_work(machine, now, is_replacing=self.is_active)
             due.append(passes_at(machine))
-        due += self.vacancies.expire(local, now)
+        due += [*self.vacancies.expire(local, now), self.judge.succession.due]
         due += [self.verdicts.not_made_until, self.verdicts.lasts_at, *self.progress.timers().values()]
         return min((at for at in due if at > now), default=math.inf)
 
@@ -270,5 +280,6 @@ class OwnRollout(msgspec.Struct):
             succeeded=len(verdicts.succeeded),
             fault=verdicts.fault.concern if verdicts.fault else Concern.NONE,
             waits_for=self.judge.waits_for,
-            evidence=self.judge.evidence.row if self.is_judging and local.target.is_long_running else None,
+            evidence=self.judge.row if self.is_judging and local.target.is_long_running else None,
+            awaits_jobs=self.judge.succession.awaits_jobs,
         )

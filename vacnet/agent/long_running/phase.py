@@ -37,7 +37,7 @@ class Phase(enum.Enum):
     REPLACING = enum.auto()
     """The rollout is *active*: new machines are successors."""
     TRYING = enum.auto()
-    """Nothing is left to replace, but successors are still on trial."""
+    """Nothing is left to replace, but successors are on trial, or their version has run too few jobs."""
     WATCHING = enum.auto()
     """The trials are over, but young successors may yet crash."""
 
@@ -48,7 +48,7 @@ class Event(enum.Enum):
     OUTDATED = enum.auto()
     """A host has outdated machines or vacated room, or a command waits for a successor."""
     ON_TRIAL = enum.auto()
-    """A host has a successor on trial."""
+    """A host has a successor on trial, or awaits more jobs."""
     COUNTED = enum.auto()
     """Neither has been so for `COUNTED_SECONDS`."""
     LASTED = enum.auto()
@@ -115,7 +115,7 @@ class Progress(msgspec.Struct):
     def _event(self, sums: Replacement, now: float) -> Event:
         if sums.is_active:
             return Event.OUTDATED
-        if sums.on_trial:
+        if sums.on_trial or sums.awaits_jobs:
             return Event.ON_TRIAL
         return next((event for event, at in self.timers().items() if now >= at), Event.QUIET)
 

@@ -43,6 +43,13 @@ class Fault(msgspec.Struct, frozen=True):
     old: OldWorkers
     compared: Round
     """The results in the whole space."""
+    is_by_record: bool = False
+    """Whether those of the old workers are from before they left."""
+
+    def is_cleared(self, worker: OwnMachine, look: Look) -> bool:
+        if self.is_by_record:
+            return look.worse_than_record is None
+        return is_cleared(worker, self.concern, self.results)
 
 
 class State(enum.Enum):
@@ -157,7 +164,7 @@ class Trial(msgspec.Struct):
     def review(self, machine: OwnMachine, look: Look) -> tuple[Step, ...]:
         """Go on to the state that the evidence shows; return the steps to carry out."""
         steps = self._take(Event.RUNS) if machine.running else ()
-        if (fault := self.fault) and is_cleared(machine, fault.concern, fault.results):
+        if (fault := self.fault) and fault.is_cleared(machine, look):
             steps += self._take(Event.RECOVERY)
         return steps + self._take(self._examine(machine, look))
 
@@ -208,7 +215,8 @@ class Trial(msgspec.Struct):
             old_jobs=look.space.old_jobs - self._old_jobs_before if counts_jobs else 0,
             results=results_of(worker),
             old=look.space.old,
-            compared=look.space.comparison.total,
+            compared=(look.fails_by_record and look.worse_than_record) or look.space.comparison.total,
+            is_by_record=look.fails_by_record,
         )
         self._suspicion = Concern.NONE
 

@@ -3,6 +3,8 @@
 The first live factory by hash asks, and its row carries the answer to all others. A factory that is unfit, or
 whose command failed, goes to the end of the line. The second in line also asks when no answer has come for a
 while, because the first may hang or be dead. Asking twice does no harm, so nothing is claimed.
+
+A factory is *cut off* if two of its polls have failed, and another factory got an answer in between.
 """
 
 from __future__ import annotations
@@ -32,6 +34,8 @@ RETRY_SECONDS = 60.0
 """A command that keeps failing is run less and less often, down to once in this time."""
 RETRY_PERIODS = 4
 """All other factories together check whether it works again once in this many times `work_seconds`."""
+CUT_OFF_RETRY_SECONDS = 30.0
+"""How often a factory that is cut off tries again."""
 GAP_SECONDS_MIN = 1.0
 """However often a hook wakes the target, a factory asks only once in this time."""
 GAP_SECONDS_COLD = 0.1
@@ -68,7 +72,15 @@ class QueueWatch(msgspec.Struct):
     """When to check again whether it is this factory's turn."""
     is_wanted_now: bool = False
     """Whether somebody said that there is work, so that this factory asks even out of turn."""
-    _asked_at: float = -math.inf
+    asked_at: float = -math.inf
+    shares_way: bool = False
+    """Whether long-running workers reach the queue from this host, so that its polls say whether they can."""
+    cut_off_since: float = math.inf
+    _ended_at: float = math.inf
+    _others_answer: bool = False
+    """When its last poll ended, and whether another factory has had an answer since that failed."""
+    _has_failed_alone: bool = False
+    _wants_check: bool = False
     _again_seconds: float = math.inf
     _is_asking: bool = False
     _first: tuple[str, float] = ("", -math.inf)
@@ -87,6 +99,30 @@ class QueueWatch(msgspec.Struct):
     def state(self) -> tuple[int, int, bool, int]:
         """What the last poll has found, without its time."""
         return self.waiting, self.running, self.has_moved, self.failures
+
+    @property
+    def is_cut_off(self) -> bool:
+        return self.shares_way and self.cut_off_since < math.inf
+
+    def follow_others(self, status: TargetStatus, now: float) -> None:
+        """After a failure, poll again as soon as another factory has an answer, to see who is to blame."""
+        if not (self.shares_way and self.failures and self.has_answer(status, now)):
+            self.cut_off_since = math.inf
+            self._others_answer = False
+            self._has_failed_alone = False
+            return
+        if self._has_failed_alone:
+            self.cut_off_since = min(self.cut_off_since, now)
+        if not self._is_asking and status.answer.asked_at > self._ended_at:
+            self._others_answer = True
+            if now >= self.asked_at + (CUT_OFF_RETRY_SECONDS if self.is_cut_off else GAP_SECONDS_FAILING):
+                self.ask_out_of_turn(now)
+
+    def ask_out_of_turn(self, now: float) -> None:
+        """Poll once, to see whether this host can."""
+        if self.since is not None and not self.is_held:
+            self._wants_check = True
+            self.due = min(self.due, now)
 
     def enable(self, now: float, *, is_enabled: bool, is_held: bool) -> bool:
         """Begin or cease to use the command; return whether that is a change."""
@@ -121,7 +157,7 @@ class QueueWatch(msgspec.Struct):
         if self.since is not None and not self.is_held:
             gap = GAP_SECONDS_FAILING if self.failures else GAP_SECONDS_MIN
             self.is_wanted_now = True
-            self.due = min(self.due, max(now, self._asked_at + gap))
+            self.due = min(self.due, max(now, self.asked_at + gap))
 
     def ask_why_no_work(self, target: Target, now: float) -> None:
         """Count before new jobs come: a machine that shows no work may just have emptied the queue."""
@@ -131,7 +167,7 @@ class QueueWatch(msgspec.Struct):
     def hurry(self, gap: float, now: float) -> None:
         """Ask again `gap` seconds after the last time, if it is still this factory's turn."""
         if self.since is not None:
-            self.due = min(self.due, max(now, self._asked_at + gap))
+            self.due = min(self.due, max(now, self.asked_at + gap))
 
     def fall_in_step(self, target: Target, now: float) -> None:
         """Bring `due` forward to that of other queues, so that their requests and timers are batched."""
@@ -148,16 +184,19 @@ class QueueWatch(msgspec.Struct):
         """Record the command's answer; None if it failed."""
         self._is_asking = False
         self.failures = self.failures + 1 if waiting is None else 0
+        self._has_failed_alone = self.failures > 0 and self._others_answer
+        self._ended_at = now
+        self._others_answer = False
         if waiting is not None:
             self.waiting = waiting
             self.answered_at = now
-            self.asking_seconds = min(TIMEOUT_SECONDS, now - self._asked_at)
+            self.asking_seconds = min(TIMEOUT_SECONDS, now - self.asked_at)
 
     def should_ask(self, target: Target, factory: str, reports: Collection[TargetReport], now: float) -> bool:
         """Return whether to run the command now. If so, `record` must follow."""
         if now < self.due:
             return False
-        if self._is_asking and now < self._asked_at + 2 * TIMEOUT_SECONDS:
+        if self._is_asking and now < self.asked_at + 2 * TIMEOUT_SECONDS:
             self.due = now + 1.0
             return False
         asks_again = self._again_seconds < target.work_seconds and self.waiting > 0 and not self.failures
@@ -165,12 +204,14 @@ class QueueWatch(msgspec.Struct):
         if self.is_wanted_now:
             self._again_seconds = AGAIN_SECONDS
         self.due = now + min(target.work_seconds, self._again_seconds)
-        is_due = self.is_wanted_now or asks_again or self._has_turn(target, factory, reports, now)
+        is_out_of_turn = self.is_wanted_now or asks_again or self._wants_check
+        is_due = is_out_of_turn or self._has_turn(target, factory, reports, now)
         if self.is_held or not is_due:
             return False
-        self._asked_at = now
+        self.asked_at = now
         self._is_asking = True
         self.is_wanted_now = False
+        self._wants_check = False
         return True
 
     def _has_turn(self, target: Target, factory: str, reports: Collection[TargetReport], now: float) -> bool:
@@ -179,7 +220,8 @@ class QueueWatch(msgspec.Struct):
         All factories sort the same rows, so they agree on the line without a message. The first polls each
         time. The second does so only when the first is overdue, counted from its last answer or from when it
         became first. After a failure, the first tries again at doubling intervals, and each other factory so
-        seldom that their number does not add to the load.
+        seldom that their number does not add to the load. While the first gets answers, they try once a
+        minute, so that their warnings end.
         """
         able = (report for report in reports if report.live and report.row.asking is not Asking.NO_COMMAND)
         line = heapq.nsmallest(2, able, key=partial(_place_in_line, target))
@@ -189,8 +231,10 @@ class QueueWatch(msgspec.Struct):
         if self.failures:
             seconds = min(RETRY_SECONDS, target.work_seconds * 2.0 ** min(self.failures - 1, 30))
             if first != factory:
-                seconds = max(RETRY_SECONDS, RETRY_PERIODS * target.work_seconds * len(reports))
-            return now >= self._asked_at + seconds
+                is_up = line and (line[0].row.waiting_at or -math.inf) > self.asked_at
+                periods = 0 if is_up and not self.is_declined else RETRY_PERIODS * len(reports)
+                seconds = max(RETRY_SECONDS, periods * target.work_seconds)
+            return now >= self.asked_at + seconds
         if factory not in {report.factory for report in line}:
             return False
         if first == factory:  # if the queue seems to be down, the next host is in no hurry

@@ -57,7 +57,7 @@ class Starvation(msgspec.Struct):
             self.slice_until = now + self.next_slice_seconds
             self.next_slice_seconds = 0.0
         self._had_machine = has_machine
-        self._had_leavers = machines > status.machines_silent
+        self._had_leavers = machines > status.machines_silent + status.machines_lost
 
     def set_times(self, rest_seconds: float, explained_seconds: float) -> None:
         """Take the times of the present round. Only a target that has had its turn rests."""

@@ -3,7 +3,8 @@
 Reports and polls are only samples, so each doubt counts as progress: a job that runs, a counter that has
 changed, a missing report, or a worker without a counter. A worker is *stuck* only if it has shown none for
 `STUCK_SECONDS` in which every poll found jobs. If a message has been held for most of that time, the worker
-may be obeying a rate limit, and is only *blocked*.
+may be obeying a rate limit, and is only *blocked*. One that has reported and then stops is *silent*,
+which is a fault after `SILENT_SECONDS` in which jobs wait.
 
 Being *busy* changes with each job, which is too often to tell other hosts. They hear of *occupied*, which a
 worker becomes after `OCCUPIED_SECONDS` without an idle report. They count on such a worker to stay, so it is
@@ -13,14 +14,18 @@ worker becomes after `OCCUPIED_SECONDS` without an idle report. They count on su
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 
 import msgspec
 
+from vacnet.agent.workers.faults import Fault
 from vacnet.agent.workers.news import WorkerChecked, WorkerReport
 from vacnet.api.workers import WorkerState
 
 STUCK_SECONDS = 120.0
 """For so long a worker may start nothing while jobs wait."""
+SILENT_SECONDS = 90.0
+"""The same for a silent one. It is shorter, because a broker may take 90 s to show the silence."""
 HELD_PART = 0.75
 """A message that was held for this part of that time may be what the worker waits for."""
 OCCUPIED_SECONDS = 15.0
@@ -29,6 +34,10 @@ UNREAD_SECONDS = 60.0
 """A worker stays busy for so long while its reports cannot be read."""
 ANNOUNCE_SECONDS = 5.0
 """Long enough for other hosts to hear that a worker is no longer occupied."""
+_OVERDUE: Mapping[WorkerState | None, Fault] = {
+    WorkerState.STUCK: Fault.STUCK,
+    WorkerState.SILENT: Fault.SILENT,
+}
 
 
 class Waiting(msgspec.Struct, frozen=True):
@@ -47,6 +56,8 @@ class Activity(msgspec.Struct):
     report: WorkerReport | None = None
     """The last one; None if it has never reported, or the broker cannot be read."""
     is_unhealthy: bool = False
+    is_cut_off: bool = False
+    """Whether jobs have waited for a while in which only other hosts could reach the queue."""
     has_worked: bool = False
     has_passed: bool = False
     """Whether it has ever begun a job, and ever passed its health check."""
@@ -69,16 +80,24 @@ class Activity(msgspec.Struct):
     is_free: bool = True
     """Whether it has no job, and other hosts know that it may leave."""
     is_overdue: bool = False
-    """Whether it has begun no job for `STUCK_SECONDS`, or has been silent, while jobs waited."""
+    """Whether it has begun no job, or has been silent, for too long while jobs waited."""
     _may_hold_jobs: bool = False
     _heard_at: float = -math.inf
     _idle_at: float = -math.inf
     _freed_at: float = -math.inf
 
     @property
+    def fault(self) -> Fault | None:
+        """Why it should be replaced; None if it should not."""
+        if self.is_unhealthy:
+            return Fault.UNHEALTHY
+        if self.is_cut_off:
+            return Fault.CUT_OFF
+        return _OVERDUE.get(self.state) if self.is_overdue else None
+
+    @property
     def is_faulty(self) -> bool:
-        """Whether it should be replaced."""
-        return self.state in {WorkerState.STUCK, WorkerState.UNHEALTHY}
+        return self.fault is not None
 
     @property
     def running(self) -> int | None:
@@ -123,7 +142,8 @@ class Activity(msgspec.Struct):
         self.quiet_since = min(self.quiet_since, now) if is_quiet else math.inf
         self.has_reported |= report is not None
         self.has_worked |= report is not None and bool(report.running or report.done)
-        self.is_overdue = queue.until >= max(self.progress_at, queue.since) + STUCK_SECONDS
+        patience = SILENT_SECONDS if report and report.is_silent else STUCK_SECONDS
+        self.is_overdue = queue.until >= max(self.progress_at, queue.since) + patience
         self._may_hold_jobs = queue.held_seconds >= HELD_PART * STUCK_SECONDS
         self._note_fault(now)
         self._follow_use(now)
@@ -151,5 +171,7 @@ class Activity(msgspec.Struct):
 def _may_be_working(last: WorkerReport, report: WorkerReport) -> bool:
     if report.is_silent or last.is_silent:
         return report.is_silent != last.is_silent
+    if report.is_paused_for_good:
+        return report.running > 0
     is_unknown = report.done is None  # short jobs may run between two reports
     return is_unknown or report.is_paused or report.running > 0 or report.done != last.done

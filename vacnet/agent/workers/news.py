@@ -25,11 +25,13 @@ class WorkerReport(msgspec.Struct, frozen=True, kw_only=True):
     """The attempts that have ended, failed ones too; None if it does not count them."""
     failed: int | None = None
     results: Results | None = None
-    """None while they are unknown. Some are only counted during a rollout, and then from zero."""
+    """None while they are unknown. Some are only counted while they are needed, and then from zero."""
     is_silent: bool = False
     """Whether its regular reports have ceased. The numbers are then its last ones."""
     is_paused: bool = False
     """Whether it was told to take no jobs, as by `rq suspend`."""
+    is_paused_for_good: bool = False
+    """Whether nothing can undo that. The agent fills this in."""
     programs: int = 1
     """How many programs the numbers add up."""
 

@@ -76,6 +76,11 @@ class Replacements(msgspec.Struct):
         return self._has_helped and not self._has_failed
 
     @property
+    def keeps_failing(self) -> bool:
+        """Whether several were replaced in a row, and no successor has shown yet that this has helped."""
+        return self._last.streak > 1 and not self._is_useful
+
+    @property
     def next_at(self) -> float:
         """When the next worker may be replaced."""
         back_off = min(BACK_OFF_SECONDS_MAX, BACK_OFF_SECONDS * 2.0 ** (self._last.streak - 1))

@@ -57,7 +57,9 @@ class WorkerWatch(msgspec.Struct):
             is_first = machine.uuid in reports and not machine.activity.has_reported
             if is_first and machine.created_at >= self.began_at:
                 machine.activity.start_seconds = now - (machine.started_at or now)
-            machine.activity.read(_understood(reports.get(machine.uuid), machine), waiting, now)
+            is_finishing = machine.leave_by is not None and machine.fault is None  # so it takes no jobs
+            report = _understood(reports.get(machine.uuid), machine)
+            machine.activity.read(report, replace(waiting, since=math.inf) if is_finishing else waiting, now)
             machine.follow_leaving(now)
         self.is_readable = event.reports is not None
         local.invalidate_counts()
@@ -77,7 +79,9 @@ class WorkerWatch(msgspec.Struct):
         if not adopted and not self._counted:
             self.of_workers.begin()
         for uuid, report in reports.items():
-            last = self._counted.get(uuid) or (report if uuid in adopted else None)
+            last = self._counted.get(uuid)
+            if uuid in adopted and (last is None or last.done is None):
+                last = report
             if report.done is not None:
                 self.of_workers.add(*_increase(last, report.done, report.failed), now)
         kept = {one.uuid: self._counted[one.uuid] for one in machines if one.uuid in self._counted}
@@ -138,14 +142,21 @@ class WorkerWatch(msgspec.Struct):
 
 
 def _understood(report: WorkerReport | None, machine: OwnMachine) -> WorkerReport | None:
-    """Some workers send no reports while they run a job."""
+    """Some workers send no reports while they run a job, and some never take one again after a pause."""
+    queue = machine.definition.queue
+    if report and report.is_paused and queue and queue.library.never_resumes:
+        report = replace(report, is_paused_for_good=True)
     if report and report.is_silent and is_silent_while_busy(machine.definition):
         return replace(report, is_silent=False, running=1)
     return report
 
 
-def _verdicts(machines: list[OwnMachine]) -> list[tuple[bool, bool]]:
-    return [(one.activity.is_faulty, one.activity.has_worked) for one in machines]
+def _verdicts(machines: list[OwnMachine]) -> list[tuple[bool, bool, bool]]:
+    return [(one.activity.is_faulty, one.activity.has_worked, _is_lost_and_idle(one)) for one in machines]
+
+
+def _is_lost_and_idle(machine: OwnMachine) -> bool:
+    return machine.is_lost and machine.activity.running == 0
 
 
 def _increase(

@@ -33,6 +33,7 @@ from vacnet.cli.checks.reserve import check_reserve
 from vacnet.cli.checks.secrets import check_secrets
 from vacnet.cli.checks.services import check_services
 from vacnet.cli.checks.shares import check_shares
+from vacnet.cli.checks.stopping import check_stopping
 from vacnet.cli.remote import resolve_peer
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.model import Target
@@ -310,6 +311,12 @@ def _check_programs(settings: Settings) -> Iterator[FileProblem]:
         yield from (at_target(target, option, problem) for option, problem in found)
 
 
+def _check_stopping(settings: Settings) -> Iterator[FileProblem]:
+    targets = list(filter(has_launch, settings.targets))
+    for target, found in zip(targets, _gather(map(check_stopping, targets)), strict=True):
+        yield from (at_target(target, "command", problem) for problem in found)
+
+
 def _check_environment_files(settings: Settings) -> Iterator[FileProblem]:
     found = _gather(check_environment_file(one) for one in settings.targets if one.environment_file)
     yield from dict.fromkeys(problem for problems in found for problem in problems)
@@ -420,6 +427,7 @@ _CHECKS: _Checks = (
     check_reserve,
     check_shares,
     check_commands,
+    _check_stopping,
     _check_pipes,
     lambda settings: _check_sources(settings.targets, settings),
     _user_data,

@@ -7,14 +7,14 @@ from pathlib import Path
 
 from vacnet.cli.checks.engines.docker import diagnose_drop_ins
 from vacnet.cli.files import INSTALL_SHUTDOWN_UNIT
+from vacnet.config.libraries.library import SHUTDOWN_SECONDS
 from vacnet.config.site import Settings
 from vacnet.console.doctor import good, warning
 from vacnet.console.health import Finding
 from vacnet.factory.systemd import unit_property
 
 UNIT = "vacnet-shutdown.service"
-FORCED_AFTER_MINUTES = 30
-"""systemd's default `JobTimeoutSec` of a reboot and a power-off."""
+FORCED_AFTER_MINUTES = SHUTDOWN_SECONDS // 60
 _LOSS = "so at a shutdown, workers may lose their broker, network or engine before their jobs are finished"
 
 
@@ -37,7 +37,7 @@ def _check_unit() -> Iterator[Finding]:
 
 
 def _check_time_limit(settings: Settings) -> Iterator[Finding]:
-    names = [target.name for target in settings.targets if target.grace_seconds > FORCED_AFTER_MINUTES * 60]
+    names = [target.name for target in settings.targets if target.grace_seconds > SHUTDOWN_SECONDS]
     limits = (unit_property(unit, "JobTimeoutUSec") for unit in ("reboot.target", "poweroff.target"))
     if names and f"{FORCED_AFTER_MINUTES}min" in limits:
         yield warning(

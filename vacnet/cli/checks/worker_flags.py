@@ -34,8 +34,6 @@ def check_flags(target: Target, queue: Queue, launch: Launch) -> Iterator[Proble
 def _setup(target: Target, queue: Queue, filled: Queue, launch: Launch) -> Setup:
     found = find_workers(commands_of(target, launch.variables))
     workers = tuple(worker for kind, worker in found if kind is queue.kind and not worker.is_guess)
-    is_process = not target.traits.has_image
-    package = queue.library.python_package
     is_one_each = target.jobs_per_processor in {0, 1}
     return Setup(
         workers=workers,
@@ -44,9 +42,9 @@ def _setup(target: Target, queue: Queue, filled: Queue, launch: Launch) -> Setup
         names=filled.names(),
         is_on_rabbitmq=filled.is_on_rabbitmq,
         is_long_running=target.is_long_running,
-        is_process=is_process,
+        is_process=not target.traits.has_image,
         concurrency="${VACNET_PROCESSORS}" if is_one_each else str(target.slots_each),
-        version=_installed_version(package, target, launch) if package and workers and is_process else None,
+        version=installed_version(queue.library.python_package, target, launch) if workers else None,
     )
 
 
@@ -57,8 +55,10 @@ def _check_prefix(queue: Queue, launch: Launch) -> Iterator[Problem]:
         yield Problem("queue.other-prefix", text, f'set prefix = "${{{name}}}" in `queue`')
 
 
-def _installed_version(package: str, target: Target, launch: Launch) -> tuple[int, int] | None:
+def installed_version(package: str, target: Target, launch: Launch) -> tuple[int, int, int] | None:
     """Return the version in the virtual environment that the program belongs to, if it belongs to one."""
+    if not package or target.traits.has_image:
+        return None
     name = launch.command[0]
     path = name if "/" in name else shutil.which(name, path=launch.variables.get("PATH", SYSTEM_PATH))
     program = Path(launch.directory, path or "")
@@ -69,5 +69,5 @@ def _installed_version(package: str, target: Target, launch: Launch) -> tuple[in
     if not (re.fullmatch(rf"{package}|python[\d.]*", program.name) and is_file(root / "pyvenv.cfg")):
         return None
     installed = [one.name for one in root.glob(f"lib/python*/site-packages/{package}-*.dist-info")]
-    found = re.match(rf"{package}-(\d+)\.(\d+)", installed[0]) if len(installed) == 1 else None
-    return (int(found[1]), int(found[2])) if found else None
+    found = re.match(rf"{package}-(\d+)\.(\d+)\.?(\d*)", installed[0]) if len(installed) == 1 else None
+    return (int(found[1]), int(found[2]), int(found[3] or 0)) if found else None

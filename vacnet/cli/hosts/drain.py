@@ -78,8 +78,8 @@ def drain(
     drain several hosts at once, a host that is already drained for another reason
     also keeps its earlier drain.
 
-    With --wait, the exit code is 0 when vacnet has confirmed that no worker is
-    running, and 75 if --timeout is reached.
+    With --wait, the exit code is 0 when vacnet has confirmed that no worker and no
+    `vacnet exec` is running, and 75 if --timeout is reached.
 
     Example: vacnet drain --reason "new DIMMs" --by 18:00 --wait
 
@@ -91,7 +91,7 @@ def drain(
         by: Deadline for running workers: 18:00, 2h, 3d or YYYY-MM-DDTHH:MM. Workers are notified immediately.
         now: Ask all workers to exit now, and kill any that are still running after their grace period.
         until_reboot: End the drain when the host has been rebooted.
-        wait: Wait until no worker is running.
+        wait: Wait until no worker and no `vacnet exec` is running.
         timeout: Stop waiting after this many seconds.
         factory: Another way to give HOSTS; may be repeated.
         options: Whom to ask and how to print.
@@ -208,7 +208,10 @@ def wait_until_drained(client: Client, timeout_seconds: float | None, printed: s
         raise CommandError("drain.unconfirmed", text, exit_code=Exit.TOO_SLOW)
     text = f"the drain is still in progress after {timeout_seconds:g} s: {printed}"
     stop_now = f"to stop the remaining machines now, run `vacnet drain {state.factory} --now --reason TEXT`"
-    remedy = stop_now if state.left and not state.now else ""
+    remedies = [stop_now] if state.left and not state.now else []
+    if pids := " ".join(str(command.pid) for command in state.commands):
+        remedies.append(f"a drain never stops `vacnet exec`; to stop it, run `kill {pids}` on that host")
+    remedy = "; ".join(remedies)
     raise CommandError("drain.timeout", text, remedy, exit_code=Exit.TOO_SLOW)
 
 

@@ -40,7 +40,7 @@ class _Readers:
         self._read = read
         self._logins = threading.Semaphore(AT_ONCE)
         self._turn = threading.Lock()
-        self.found: queue.Queue[Output | Ended] = queue.Queue(WAITING_MAX)
+        self._found: queue.Queue[Output | Ended] = queue.Queue(WAITING_MAX)
         self.is_over = False
 
     def run(self, factory: str) -> None:
@@ -68,10 +68,16 @@ class _Readers:
                 if has_turn := bool(piece.machine):
                     self._put(piece)
 
+    def get(self) -> Output | Ended:
+        """Wait for the next item. A wait without a timeout misses a Ctrl-C that comes just before it."""
+        while True:
+            with suppress(queue.Empty):
+                return self._found.get(timeout=CHECK_SECONDS)
+
     def _put(self, item: Output | Ended) -> None:
         while not self.is_over:
             with suppress(queue.Full):
-                return self.found.put(item, timeout=CHECK_SECONDS)
+                return self._found.put(item, timeout=CHECK_SECONDS)
         return None
 
 
@@ -87,7 +93,7 @@ def merged(factories: Sequence[str], read: Read) -> Generator[Output | Ended]:
             thread.start()
             started.append(thread)
         for _ in factories:
-            while isinstance(item := readers.found.get(), Output):
+            while isinstance(item := readers.get(), Output):
                 yield item
             if item.error and not isinstance(item.error, ClientError):
                 raise item.error

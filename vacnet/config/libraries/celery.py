@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from vacnet.config.command_line import Command, Flags, Syntax, is_script
-from vacnet.config.libraries.library import AIRFLOW, UNSEEN, Library, Scheduler, Setup, Worker
+from vacnet.config.libraries.library import AIRFLOW, UNSEEN, Library, Scheduler, Setup, Stop, Worker
 from vacnet.problems import Problem, with_effect
 
 RARE_HEARTBEAT_SECONDS = 10
@@ -202,6 +202,9 @@ _ACKS_LATE = (
 )
 _ON_OLD_CELERY = _ACKS_LATE.format("Celery's visibility_timeout (an hour)")
 _ON_RABBITMQ = _ACKS_LATE.format("RabbitMQ's consumer_timeout (30 minutes)")
+_HEARTBEATS_AT_EXIT_SINCE = (5, 6, 1)
+_POOLS_WITHOUT_THEM = ("solo", "threads")
+_NO_HEARTBEATS = re.compile(r"[?&]heartbeat=0(&|$)")
 _MINGLES = "waits a second for other workers when it starts"
 
 
@@ -301,6 +304,37 @@ def _other_names(served: str, setup: Setup) -> Problem:
     return Problem("queue.other-names", text, f'set name = "{served}" in `queue`')
 
 
+def _check_stop(stop: Stop) -> Iterator[Problem]:
+    if not stop.is_long_running:
+        return
+    if stop.variables.get("REMAP_SIGTERM") == "SIGQUIT":
+        text = "with REMAP_SIGTERM, Celery aborts its tasks whenever it is asked to exit"
+        yield Problem("worker.aborts-jobs", text, "remove that variable")
+    for worker in stop.workers or (Worker(),):
+        yield from _check_heartbeats(worker, stop)
+
+
+def _check_heartbeats(worker: Worker, stop: Stop) -> Iterator[Problem]:
+    """No command shows `task_acks_late`, but we advise it, and Airflow sets it."""
+    url = worker.url or stop.rabbitmq_url
+    if not url.startswith(("amqp", "pyamqp")) or all(map(_NO_HEARTBEATS.search, url.split(";"))):
+        return
+    remedy = "add ?heartbeat=0 to the broker's address, for the worker and in `queue`"
+    if (pool := worker.parsed.value("--pool")) in _POOLS_WITHOUT_THEM:
+        celery = f"Celery's pool {pool}"
+    elif stop.version and stop.version >= _HEARTBEATS_AT_EXIT_SINCE:
+        return
+    else:
+        since = ".".join(map(str, _HEARTBEATS_AT_EXIT_SINCE))
+        celery = f"Celery before {since}"
+        remedy = f"unless you use Celery {since} or newer, {remedy}"
+    text = (
+        f"{celery} sends RabbitMQ no heartbeats once it is asked to exit, so with task_acks_late a task that "
+        "needs two more minutes runs twice, or again and again"
+    )
+    yield Problem("worker.repeats-jobs", text, remedy)
+
+
 LIBRARY = Library(
     title="Celery",
     usual_name="celery",
@@ -315,10 +349,12 @@ LIBRARY = Library(
     hides_running_jobs=True,  # unless the application sets `task_acks_late`
     has_reports=True,
     reports_done_jobs=True,
+    may_drop_held_jobs=True,
     code_variables=("CELERY_APP", "CELERY_CONFIG_MODULE", "CELERY_LOADER"),
     python_package="celery",
     read_worker=_read_worker,
     guess_worker=_guess_worker,
     read_scheduler=_read_scheduler,
     check=_check,
+    check_stop=_check_stop,
 )

@@ -13,6 +13,8 @@ UNSEEN = "vacnet cannot tell whether the workers are busy, idle or stuck"
 """The effect of a problem that hides the reports of workers."""
 AIRFLOW = "airflow"
 """The `program` of a worker whose logs `config check` also looks at."""
+SHUTDOWN_SECONDS = 1800
+"""systemd's default `JobTimeoutSec` of a reboot and a power-off, after which it forces them."""
 
 
 class Worker(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,6 +44,10 @@ class Worker(msgspec.Struct, frozen=True, kw_only=True):
     is_silent_while_busy: bool = False
     lacks_task_events: bool = False
     """Whether a flag is missing without which its failed jobs go unnoticed."""
+    stop_seconds: float | None = None
+    """How long after its stop signal it aborts its jobs, if a flag says so."""
+    grace_needed: int = 0
+    """It loses its jobs if it is killed sooner than so many seconds after its stop signal."""
     mistakes: tuple[Problem, ...] = ()
     """What is wrong with the command in any target, even in one without `queue`."""
     import_notes: tuple[Problem, ...] = ()
@@ -72,8 +78,22 @@ class Setup(msgspec.Struct, frozen=True, kw_only=True):
     is_process: bool
     concurrency: str
     """How many jobs the target expects a worker to run at once, as one would write it in the command."""
-    version: tuple[int, int] | None
+    version: tuple[int, int, int] | None
     """Of `python_package`, if the command runs it from a virtual environment of this host."""
+
+
+class Stop(msgspec.Struct, frozen=True, kw_only=True):
+    """What `config check` knows about the stop of a target whose command or `queue` shows the library."""
+
+    workers: tuple[Worker, ...]
+    variables: Mapping[str, str]
+    version: tuple[int, int, int] | None
+    """These three are as in `Setup`."""
+    grace_seconds: int
+    is_long_running: bool
+    rabbitmq_url: str
+    """The `url` of its `queue`, if that is on RabbitMQ. This may be secret."""
+    has_management: bool
 
 
 class Library(msgspec.Struct, frozen=True, kw_only=True):
@@ -112,6 +132,12 @@ class Library(msgspec.Struct, frozen=True, kw_only=True):
     """Whether each worker's reports count the jobs that it has ended."""
     may_miss_signal: bool = False
     """Whether a worker that begins further jobs after its stop signal has missed it, and is not just slow."""
+    never_resumes: bool = False
+    """Whether a worker that was told to take no more jobs can only be restarted."""
+    may_drop_held_jobs: bool = False
+    """Whether RabbitMQ may take back the jobs of a worker that is leaving, although it still runs them."""
+    needs_safe_moment: bool = False
+    """Whether a stop signal at the wrong moment loses a job. `drivers.process.safe_moment` then times it."""
     may_schedule_unseen: bool = False
     """Whether many applications schedule periodic jobs in their workers, which no command shows."""
     code_variables: tuple[str, ...] = ()
@@ -127,6 +153,8 @@ class Library(msgspec.Struct, frozen=True, kw_only=True):
     read_scheduler: Callable[[Command], Scheduler | None] = lambda _command: None
     check: Callable[[Setup], Iterable[Problem]] = lambda _setup: ()
     """Yields the advice of `config check` on a target's command."""
+    check_stop: Callable[[Stop], Iterable[Problem]] = lambda _stop: ()
+    """Yields the ways in which a stop of its worker would lose, abort or repeat a job."""
 
 
 NO_LIBRARY = Library(title="")

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from vacnet.config.command_line import Command, find_commands
 from vacnet.config.libraries.kinds import LIBRARIES, QueueKind
-from vacnet.config.libraries.library import Worker
+from vacnet.config.libraries.library import Library, Worker
 from vacnet.config.model import Target
 
 
@@ -41,3 +41,20 @@ def is_silent_while_busy(target: Target) -> bool:
 
 def lacks_task_events(target: Target) -> bool:
     return any(worker.lacks_task_events for worker in workers_of(target))
+
+
+def may_drop_held_jobs(target: Target) -> bool:
+    """Return whether its queue shows jobs that RabbitMQ may take back from a worker that is leaving."""
+    if not (target.queue and target.queue.management_url):
+        return False
+    return any(library.may_drop_held_jobs for library in _libraries_of(target))
+
+
+def needs_safe_moment(target: Target) -> bool:
+    return any(library.needs_safe_moment for library in _libraries_of(target))
+
+
+def _libraries_of(target: Target) -> list[Library]:
+    """Return the libraries that its command and its `queue` show."""
+    in_command = [LIBRARIES[kind] for kind, _ in find_workers(commands_of(target))]
+    return [target.queue.library, *in_command] if target.queue else in_command

@@ -80,6 +80,7 @@ LIBRARY = Library(
     has_reports=True,
     reports_done_jobs=True,
     may_miss_signal=True,
+    needs_safe_moment=True,
     read_worker=_read_worker,
     read_scheduler=_read_scheduler,
     check=_check,

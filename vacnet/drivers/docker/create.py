@@ -26,6 +26,7 @@ from typing import Any
 import msgspec
 
 from vacnet.config.engines import Model
+from vacnet.config.libraries.recognise import needs_safe_moment
 from vacnet.config.model import Target
 from vacnet.config.mounts import parse_mount
 from vacnet.config.sections import DockerSettings
@@ -64,6 +65,7 @@ PIDS_MAX = 4_194_304
 
 DISK_LABEL = LABEL_PREFIX + "disk_bytes"
 ONE_SIGNAL_LABEL = LABEL_PREFIX + "one_signal"
+SAFE_MOMENT_LABEL = LABEL_PREFIX + "safe_moment"
 
 Json = dict[str, Any]
 
@@ -399,4 +401,5 @@ def _repeat_option(option: str, values: Mapping[str, str]) -> list[str]:
 def build_labels(plan: ContainerPlan) -> dict[str, str]:
     """Return the labels that say who owns the container, and what we need to know after a restart."""
     one_signal = {ONE_SIGNAL_LABEL: "true"} if plan.spec.target.gets_one_signal else {}
-    return {**plan.spec.labels(), DISK_LABEL: str(plan.spec.disk_bytes), **one_signal}
+    safe_moment = {SAFE_MOMENT_LABEL: "true"} if needs_safe_moment(plan.spec.target) else {}
+    return {**plan.spec.labels(), DISK_LABEL: str(plan.spec.disk_bytes), **one_signal, **safe_moment}

@@ -17,8 +17,10 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from vacnet.disk import write_atomically
+from vacnet.drivers.docker.create import SAFE_MOMENT_LABEL
 from vacnet.drivers.docker.status import Container
 from vacnet.drivers.process import leaving, processes
+from vacnet.drivers.process.safe_moment import TimedLeaving, Watch
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -34,6 +36,7 @@ class ContainerLeaving:
         self._home = home
         self._busy = threading.Lock()
         self._done = read_signalled(home)
+        self._watch = Watch()
 
     def advance(self, api: Api, container: Container) -> None:
         """Do what is due now. Errors of the Docker library are passed on."""
@@ -45,7 +48,10 @@ class ContainerLeaving:
         done = dict(self._done)
         if first := _find_first(container):
             send = partial(self._send, api, container.id, done)
-            leaving.Leaving(number, send, done, str(self._home)).advance(first)
+            if SAFE_MOMENT_LABEL in container.labels:
+                TimedLeaving(number, send, done, str(self._home), self._watch).advance(first)
+            else:
+                leaving.Leaving(number, send, done, str(self._home)).advance(first)
         elif (
             container.pid
             and not done

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from vacnet.api.conditions import FAULT_SHOWN_SECONDS
+from vacnet.api.conditions import ENDING_SECONDS, FAULT_SHOWN_SECONDS
 from vacnet.config.sections import DockerSettings
 from vacnet.config.text import clean
 from vacnet.drivers.base import RefusalError
@@ -106,7 +106,7 @@ class HostLogDriver:
         """Do without the host's driver for a while, so that a log server that is down stops no work."""
         now = time.monotonic()
         self._retry_at = now + RETRY_SECONDS
-        self._shown_until = now + FAULT_SHOWN_SECONDS
+        self._shown_until = now + ENDING_SECONDS
         text = f"workers start without Docker's log driver, so the log server misses their output: {why}"
         self._problem = Problem("log-driver.failed", clean(text), REMEDY)
         if self._throttle.is_due("failure", why, now):

@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.config.engines import Model
+from vacnet.config.libraries.recognise import needs_safe_moment
 from vacnet.config.model import Proof, Target
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.apptainer.driver import build_command
@@ -111,6 +112,7 @@ def container_user_data(
         "has_user_data": "yes" if exists(spec.directory / USER_DATA) else "",
         "has_launch": "yes" if needs_launch(target) else "",
         "one_signal": "yes" if target.gets_one_signal else "",
+        "safe_moment": "yes" if needs_safe_moment(target) else "",
         "outlives_deadline": "yes" if target.outlives_deadline else "",
         "fizzle_seconds": target.fizzle_seconds if reports_age(target) else "",
         "memory_bytes": spec.memory_bytes,

@@ -287,7 +287,7 @@ find_process() {
 # The one signal. cloud-init needs Python, so most servers can look for the worker as a host does.
 signal_worker() {
     if python3 -I "$home/leave.pyz" 2>/dev/null; then
-        exec python3 -I "$home/leave.pyz" "$pid" "$signal"
+        exec python3 -I "$home/leave.pyz" "$pid" "$signal" "$safe_moment"
     fi
     say "the server lacks Python 3.9 or Linux 5.3, so the container's first process gets the signal"
     [ "$now" -ge $((began_at + 10)) ] || sleep $((began_at + 10 - now)) # to set its handler

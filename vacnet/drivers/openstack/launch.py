@@ -22,7 +22,9 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import Launch, has_launch
 from vacnet.machines.spec import Spec
 
-PACKED = tuple(f"vacnet/drivers/process/{name}.py" for name in ("leaving", "processes", "system_calls"))
+PACKED = tuple(
+    f"vacnet/drivers/process/{name}.py" for name in ("leaving", "processes", "safe_moment", "system_calls")
+)
 """What `in_server.py` imports."""
 _LINE_BYTES_MAX = 60_000
 """Engines read no line of more than 64 KiB from a file of variables."""

@@ -8,6 +8,7 @@ one process, which is found by walking down from the machine's first:
   as process 1. It is paused, so that it starts nothing new, and ends after its children.
 - The worker gets the signal once it has a handler. One that sets none gets it after `BOOT_SECONDS`, or at
   the time in `HANDLER_DUE`. What the signal will do to it is noted for `handlers`.
+- For some libraries, `safe_moment` holds the signal back further.
 - Only a worker that is named in `SIGNED_OFF` gets a second signal.
 
 Supervisors import this file, so it imports nothing large. Servers of a cloud run it with their own Python,
@@ -66,6 +67,14 @@ class Candidate:
         self.catches = bool(caught >> number & 1)
         self.ignores = bool(ignored >> number & 1)
         self.blocks = bool(blocked >> number & 1)
+        self.catches_alarm = bool(caught >> signal.SIGALRM & 1)
+        self.pending = int(status.get("ShdPnd", "0"), 16) << 1
+        """Has bit N set while signal N waits for it."""
+        self.state = status.get("State", "").strip()[:1]
+        """Read together with the signals, unlike that of `process`."""
+        self.is_paused = self.state == "T"
+        self.sleeps = int(status.get("voluntary_ctxt_switches", "0"))
+        """How often its main thread has gone to sleep."""
         self.inner_pid = int(status.get("NSpid", "0").split()[-1])
         """Its PID in its own name space."""
         self.is_shell = self.name in SHELLS
@@ -76,7 +85,7 @@ class Candidate:
 
     @property
     def has_booted(self) -> bool:
-        return _now() - self.process.start / processes.TICKS_PER_SECOND >= BOOT_SECONDS
+        return now() - self.process.start / processes.TICKS_PER_SECOND >= BOOT_SECONDS
 
     @property
     def drops_signal(self) -> bool:
@@ -116,9 +125,22 @@ class Leaving:
             if one.name not in LAUNCHERS:
                 self._ask(one, may_trap)
                 return
-            one = next((Candidate(child, self._number) for child in children(one.process)), None)
-        if one and self._home and one.inner_pid == processes.number(f"{self._home}/{SIGNED_OFF}"):
-            self._send_once(one, f"{one.key}:again", self._number)
+            one = next(iter(self._children(one)), None)
+        if one and one.key in self._done:
+            self._follow(one)
+
+    def _signal(self, main: Candidate) -> None:
+        """Send the signal to a worker that has a handler."""
+        _wait_for_sleep(main.process)
+        self._send_once(main, main.key, self._number)
+
+    def _follow(self, main: Candidate) -> None:
+        """Do what is due after the signal."""
+        if self._home and main.inner_pid == processes.number(f"{self._home}/{SIGNED_OFF}"):
+            self._send_once(main, f"{main.key}:again", self._number)
+
+    def _children(self, parent: Candidate) -> list[Candidate]:
+        return [Candidate(child, self._number) for child in children(parent.process)]
 
     def _ask(self, worker: Candidate, may_trap: Candidate | None) -> None:
         """Signal a worker if it is ready. `may_trap` is a shell above it that could have a trap."""
@@ -126,8 +148,7 @@ class Leaving:
         is_unsure = worker.name == "node" and worker.inner_pid == 1
         if worker.catches and (worker.has_booted or not is_unsure):
             self._note(PERHAPS_FATAL if worker.is_shell and self._wraps_no_handler(worker) else HANDLED)
-            _wait_for_sleep(worker.process)
-            self._send_once(worker, worker.key, self._number)
+            self._signal(worker)
         elif not worker.has_booted or worker.ignores:
             return
         elif may_trap:
@@ -141,7 +162,7 @@ class Leaving:
 
     def _may_be_starting(self) -> bool:
         due = processes.number(f"{self._home}/{HANDLER_DUE}") if self._home and not self.notes else None
-        return due is not None and _now() < due
+        return due is not None and now() < due
 
     def _effect_without_handler(self, one: Candidate) -> str:
         """A process may block the signal and fetch it. In sigwait(3), only its wait channel shows that."""
@@ -155,7 +176,7 @@ class Leaving:
 
     def _wraps_no_handler(self, shell: Candidate) -> bool:
         """Whether a script only wraps a worker, which a forwarded signal would kill."""
-        below = [Candidate(child, self._number) for child in children(shell.process)]
+        below = self._children(shell)
         if any(one.catches or one.ignores or self._effect_without_handler(one) == HANDLED for one in below):
             return False
         programs = (one.process for one in below if one.name not in WAITERS | SHELLS)
@@ -169,13 +190,13 @@ class Leaving:
     def _pass_shell(self, shell: Candidate) -> Candidate | None:
         """Pause a shell and return the child to ask next. End the shell if it has none left."""
         resumed = f"{shell.key}:resumed"
-        if _now() < self._done.get(resumed, 0.0) + CLEAN_UP_SECONDS:
+        if now() < self._done.get(resumed, 0.0) + CLEAN_UP_SECONDS:
             self._resume(shell)
             return None
-        below = [Candidate(child, self._number) for child in children(shell.process)]
+        below = self._children(shell)
         if shell.ignores:  # it does not want to be interrupted
             self._resume(shell)
-        elif shell.process.state != "T":
+        elif not shell.is_paused:
             self._send(shell, signal.SIGSTOP)
         elif not below and self._done and resumed not in self._done:
             self._send_once(shell, resumed, signal.SIGCONT)
@@ -195,12 +216,12 @@ class Leaving:
         self._send(shell, signal.SIGCONT)
 
     def _resume(self, one: Candidate) -> None:
-        if one.process.state == "T":
+        if one.is_paused:
             self._send(one, signal.SIGCONT)
 
     def _send_once(self, one: Candidate, key: str, number: int) -> None:
         if key not in self._done:
-            self._done[key] = _now()
+            self._done[key] = now()
             self._send(one, number)
 
 
@@ -229,8 +250,8 @@ def children(parent: Process) -> list[Process]:
 
 def _wait_for_sleep(process: Process) -> None:
     """Between two jobs, RQ's handler raises an exception, which the code that it interrupts may swallow."""
-    end = _now() + AWAKE_SECONDS
-    while _now() < end and (now := processes.find_process(process.pid)) and now.state == "R":
+    end = now() + AWAKE_SECONDS
+    while now() < end and (found := processes.find_process(process.pid)) and found.state == "R":
         time.sleep(0.01)  # polls: the kernel does not announce that a process sleeps
 
 
@@ -249,5 +270,5 @@ def _reads_pipe(process: Process) -> bool:
         return _program_name(process.pid) in {"cat", "logger", "tee"}
 
 
-def _now() -> float:
+def now() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)

@@ -73,6 +73,8 @@ class Plan(TypedDict):
     stop_signal: NotRequired[int]
     one_signal: NotRequired[bool]
     """True if it is asked to end as in `leaving`, and not as in `stopping`."""
+    safe_moment: NotRequired[bool]
+    """True if that signal waits as in `safe_moment`."""
     services: NotRequired[ServicesPlan]
 
 

@@ -23,6 +23,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.config.engines import Model
+from vacnet.config.libraries.recognise import needs_safe_moment
 from vacnet.config.model import Target
 from vacnet.config.sections import ProcessSettings
 from vacnet.disk import write_atomically
@@ -394,6 +395,7 @@ def plan_of(spec: Spec, capabilities: Capabilities, command: Command, paths: lis
         "cpus": list(spec.cpus),
         "stop_signal": signal_number(spec.target.stop_signal or command.stop_signal),
         "one_signal": spec.target.gets_one_signal,
+        "safe_moment": needs_safe_moment(spec.target),
     }
     if command.services:
         plan["services"] = command.services

@@ -73,6 +73,8 @@ FILE_TOO_LARGE = SIGNAL_BASE + signal.SIGXFSZ
 """Exit code of a payload that wrote a single file larger than its disk limit (RLIMIT_FSIZE)."""
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+_FORKED_WITHOUT_EXEC = 0x40
+"""PF_FORKNOEXEC."""
 
 
 class Process:
@@ -88,6 +90,8 @@ class Process:
         self.parent = int(fields[1])
         self.group = int(fields[2])
         self.session = int(fields[3])
+        self.is_fork = bool(int(fields[6]) & _FORKED_WITHOUT_EXEC)
+        """Whether it still runs its parent's program."""
         self.own_ticks = int(fields[11]) + int(fields[12])
         """User and system time of the process itself, in clock ticks."""
         self.children_ticks = int(fields[13]) + int(fields[14])

@@ -33,6 +33,7 @@ import time
 
 from vacnet.drivers.process import child, leaving, processes, system_calls
 from vacnet.drivers.process.console_log import Console
+from vacnet.drivers.process.safe_moment import TimedLeaving
 from vacnet.drivers.process.stopping import GracefulStop, is_init
 
 TYPE_CHECKING = False
@@ -251,7 +252,8 @@ class Supervisor:
     def _ask(self) -> None:
         number = self.plan.get("stop_signal", signal.SIGTERM)
         if self.plan.get("one_signal"):
-            self.leaving = self.leaving or leaving.Leaving(
+            request = TimedLeaving if self.plan.get("safe_moment") else leaving.Leaving
+            self.leaving = self.leaving or request(
                 number, lambda one, sent: processes.send(one.process, sent), {}, self.plan["directory"]
             )
             return

@@ -11,6 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from http import HTTPStatus
+from pathlib import Path
 
 import msgspec
 
@@ -60,6 +61,7 @@ from vacnet.fetch.downtimes import Downtimes
 from vacnet.gossip.constants import TEXT_BYTES_MAX
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.table import Member
+from vacnet.host.exec_commands import running_commands
 from vacnet.machines.lifecycle import GRACE_SECONDS, State
 from vacnet.machines.machine import IDLE_REASONS, VERDICT_REASONS
 from vacnet.machines.manager import MachineManager
@@ -208,6 +210,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             before_summary=summaries(replaced),
             earlier=summaries(drains[:-1]),
             left=tuple(sorted(remaining.ids)),
+            commands=running_commands(Path(self.settings().state_directory)),
             epilogs_running=running,
             epilogs_failed=failed,
             last_deadline=max(map(ends_by, live), default=None) if has_end else None,

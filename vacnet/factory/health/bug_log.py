@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import structlog
+
 from vacnet.agent.events import ReportBug
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
@@ -22,3 +24,5 @@ class BugLog:
         if bug not in self._logged_at:
             self._logged_at[bug] = now
             log_failure(effect.name, effect.error, target=effect.target)
+        else:
+            structlog.get_logger().debug(effect.name, target=effect.target, error=repr(effect.error))

@@ -15,6 +15,10 @@ async def watch_machines(agent: Agent, manager: MachineManager, warnings: Warnin
     while True:
         targets = {name: target.definition for name, target in agent.scheduler.targets.items()}
         manager.health.follow(targets)
+        for target in agent.scheduler.targets.values():
+            for machine in target.local.unfinished():
+                if machine.activity.has_reported:
+                    manager.kills.note_report(machine.uuid, machine.definition)
         warnings.replace(Topic.IMAGE_CHECK, manager.health.image_problems())
         warnings.replace(Topic.LOG_DRIVER, manager.log_problems())
         warnings.replace(Topic.STOP_SIGNAL, manager.kills.signal_problems(targets))

@@ -15,7 +15,7 @@ from pathlib import Path
 from vacnet.agent.agent import Agent
 from vacnet.api.conditions import (
     DONE_SECONDS,
-    RECOVERY_SECONDS,
+    ENDING_SECONDS,
     STARTING_SECONDS,
     UNPROVEN_RECOVERY_SECONDS,
     TargetProblem,
@@ -35,6 +35,7 @@ from vacnet.record.store import Record
 from vacnet.view.failing import backs_off_for_error, last_proved_at
 from vacnet.view.failing_jobs import FailingJobs
 from vacnet.view.long_running import IgnoredRequests, queues_that_stand_still
+from vacnet.view.standstill import SAY_THE_SAME, Standstills
 from vacnet.view.starving import TOLD_ANYWHERE, MissingWorkers
 from vacnet.view.waiting import WaitingJobs
 from vacnet.view.work import UselessTargets, failing_targets, startable_targets, why_idle
@@ -88,6 +89,7 @@ class WorkWatch:
         self._jobs = WaitingJobs()
         self._failing_jobs = FailingJobs()
         self._missing = MissingWorkers()
+        self._standstills = Standstills()
         self._requests = IgnoredRequests()
         self._differ_since = math.inf
         self._failing: dict[str, tuple[Problem, float]] = {}
@@ -127,7 +129,13 @@ class WorkWatch:
             self._failing[name] = problem, now
         self._failing = {name: one for name, one in self._failing.items() if name in startable}
         self._end_warnings(agent, now)
-        self._warnings.replace(Topic.MACHINES, [problem for problem, _at in self._failing.values()])
+        self._warnings.replace(
+            Topic.MACHINES,
+            [
+                problem if now < seen_at + ENDING_SECONDS else _between_failures(name)
+                for name, (problem, seen_at) in self._failing.items()
+            ],
+        )
         self._warnings.replace(Topic.IDLE, why_idle(agent, now))
         self._warnings.replace(
             Topic.UNTAKEN, [*self._jobs.untaken(agent, now), *queues_that_stand_still(agent, now)]
@@ -140,6 +148,8 @@ class WorkWatch:
         told = (problem for topic in TOLD_ANYWHERE for problem in self._warnings.about(topic))
         for topic, problems in self._missing.find(agent, told, now).items():
             self._warnings.replace(topic, problems)
+        told = (problem for topic in SAY_THE_SAME for problem in self._warnings.about(topic))
+        self._warnings.replace(Topic.STANDSTILL, self._standstills.find(agent, told, now))
 
     def _end_warnings(self, agent: Agent, now: float) -> None:
         """Forget the failing targets that have recovered."""
@@ -150,7 +160,7 @@ class WorkWatch:
             # Evidence ends a streak of back-offs, even if it turns out to be wrong.
             if not has_proved and backs_off_for_error(target, ends):
                 self._failing[name] = problem, now
-            elif now >= seen_at + (RECOVERY_SECONDS if has_proved else UNPROVEN_RECOVERY_SECONDS):
+            elif now >= seen_at + (ENDING_SECONDS if has_proved else UNPROVEN_RECOVERY_SECONDS):
                 del self._failing[name]
 
     def check_settings(self, now: float) -> None:
@@ -175,6 +185,14 @@ class WorkWatch:
         fix = "fix the cause" if stays else f"fix the cause, or tell whoever maintains {target}"
         remedy = f"{fix}; `vacnet target hold {target} --space --reason ...` stops the retries"
         return TargetProblem(cause.code, text, remedy, target=target)
+
+
+def _between_failures(target: str) -> Problem:
+    text = (
+        f"{target} machines have failed again and again; none is failing now, but none has proved work since"
+    )
+    remedy = f"`vacnet logs {target} --space` shows their output"
+    return TargetProblem("target.kept-failing", text, remedy, target=target)
 
 
 def describe_end(machine: MachineRecord, factory: str, *, stays: bool) -> str:

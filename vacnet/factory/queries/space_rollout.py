@@ -23,9 +23,8 @@ from vacnet.factory.queries.ask_all import ASKED_AT_ONCE, ask_all
 from vacnet.factory.queries.remote import RemoteFactories
 from vacnet.factory.revisions.trial_orders import TrialOrders
 from vacnet.gossip import messages
-from vacnet.gossip.evidence_rows import Concern
 from vacnet.gossip.table import Member
-from vacnet.view.rollouts import is_too_old, names_of, out_of_reach, rollout_rows
+from vacnet.view.rollouts import is_too_old, names_of, out_of_reach, rollout_rows, waits_for
 
 NOTICE_SECONDS = 3.5
 """A factory reads edited settings within two seconds, and may repeat an answer for one."""
@@ -64,7 +63,7 @@ class RolloutQuery(msgspec.Struct):
             is_busy |= any(one.awaits_trial for one in shown)
         shown = _with_verdicts_first(shown)
         answers = (one for by_factory in self._answers.values() for one in by_factory.values())
-        is_busy |= any(one.outdated or one.on_trial or one.is_vacated for one in answers)
+        is_busy |= any(one.outdated or one.on_trial or one.is_vacated or one.awaits_jobs for one in answers)
         return SpaceRollout(
             factory=self.agent.settings.factory,
             time=time.time(),
@@ -177,7 +176,7 @@ class RolloutQuery(msgspec.Struct):
             problem=answers[troubled].problem if troubled else None,
             problem_on=troubled,
             problem_machine=answers[troubled].machine if troubled else "",
-            waits_for=max((row.waits_for for row in counts[0]), default=Concern.NONE).word,
+            waits_for=waits_for(counts[0]),
             lacks_task_events=target is not None and lacks_task_events(target.definition),
             left_on=names_of(
                 one for one, row in rows if row and row.machines_running + row.machines_starting
@@ -194,4 +193,5 @@ def _with_verdicts_first(shown: list[TargetRollout]) -> list[TargetRollout]:
 
 
 def _is_under_way(target: ScheduledTarget, now: float) -> bool:
-    return any(row.outdated or row.on_trial or row.slots_vacated for row in rollout_rows(target, now))
+    rows = rollout_rows(target, now)
+    return any(row.outdated or row.on_trial or row.slots_vacated or row.awaits_jobs for row in rows)

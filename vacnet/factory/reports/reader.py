@@ -20,12 +20,14 @@ from vacnet.agent.workers.news import REPORT_SECONDS, WorkersReported
 from vacnet.brokers.counter import QueueVariables
 from vacnet.brokers.workers.programs import Program, Reading, queue_with_reports
 from vacnet.config.libraries.kinds import QueueKind
+from vacnet.config.libraries.recognise import lacks_task_events
 from vacnet.config.model import Target
 from vacnet.config.queue import Queue, Server, Service
 from vacnet.config.sections import FetchSettings
 from vacnet.config.values import RefusedError
 from vacnet.drivers.base import HangSafeReader
-from vacnet.factory.host import until_tick
+from vacnet.factory.host import boot_seconds, until_tick
+from vacnet.factory.reports.heard import Heard
 from vacnet.factory.reports.lingering import Lingering
 from vacnet.factory.reports.own_machines import OwnMachines
 from vacnet.factory.reports.tally import Tally
@@ -53,8 +55,10 @@ class _Watched(msgspec.Struct):
     machines: dict[str, Machine] = {}
     ended: dict[str, Machine] = {}
     tallies: dict[str, Tally] = {}
+    heard: Heard = msgspec.field(default_factory=Heard)
     names: tuple[str, ...] = ()
     is_rolling_out: bool = False
+    wants_results: bool = False
     places: list[_Place] | None = None
     """All its addresses on Redis, because a worker that has failed over stays there; None if unknown."""
 
@@ -113,16 +117,17 @@ class ReportReader:
         places &= self._sources.keys()  # a late `_locate` may name one that was just closed
         for place in self._sources.keys() - places - self._jobs.running.keys():
             await self._sources.pop(place).close()
-        rolling = {
-            place for one in self._watched.values() if one.is_rolling_out for place in one.places or ()
-        }
+        wanted = {place for one in self._watched.values() if one.wants_results for place in one.places or ()}
         for place in places:
-            self._sources[place].wants_results = place in rolling
+            self._sources[place].wants_results = place in wanted
         await self._do({place: partial(self._sources[place].read, self._own) for place in places})
         programs = {place: _by_machine(self._sources[place].reading) for place in places}
         for watched in self._watched.values():
             if watched.places != []:
-                self._tell(self._news(watched, programs))
+                news = self._news(watched, programs)
+                self._tell(news)
+                heard = None if news.reports is None else watched.tallies
+                await watched.heard.follow(watched.machines, heard, time.monotonic())
         await self._lingering.follow(
             (one for by_machine in programs.values() for found in by_machine.values() for one in found),
             {uuid: machine for one in self._watched.values() for uuid, machine in one.machines.items()},
@@ -155,6 +160,7 @@ class ReportReader:
                 watched.queue = queue
                 watched.machines = now
                 watched.is_rolling_out = _is_rolling_out(scheduled)
+                watched.wants_results = watched.is_rolling_out or _keeps_record(scheduled)
         self._own.use(one for each in self._watched.values() for one in (each.machines | each.ended).values())
 
     async def _locate(self, watched: _Watched) -> None:
@@ -188,11 +194,11 @@ class ReportReader:
         reports = []
         for uuid in watched.machines | watched.ended:
             found = [one for place in places for one in programs[place].get(uuid, ())]
-            if found or uuid in before:
+            if found or uuid in before or (may_be_silent and uuid in watched.heard.missed):
                 tally = watched.tallies[uuid] = before.get(uuid) or Tally(uuid)
                 tally.update(found)
                 tally.add_results({place: self._sources[place].take_results(uuid) for place in places}, now)
-                if not watched.is_rolling_out:
+                if not watched.wants_results:
                     tally.forget_results()
                 has_ended = uuid in watched.ended
                 reports.append(
@@ -204,6 +210,11 @@ class ReportReader:
 
 def _is_rolling_out(target: ScheduledTarget) -> bool:
     return target.rollout.is_judging or target.rollout.is_stopped
+
+
+def _keeps_record(target: ScheduledTarget) -> bool:
+    is_wanted = target.rollout.judge.succession.wants_results(boot_seconds())
+    return is_wanted and not lacks_task_events(target.definition)
 
 
 def _by_machine(reading: Reading | None) -> _ByMachine:

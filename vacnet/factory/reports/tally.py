@@ -22,7 +22,7 @@ class Tally:
         self._done: int | None = None
         self._failed: int | None = None
         self._heard: Results | None = None
-        """What events have shown during this rollout."""
+        """What events have shown since their reading last began."""
         self._heard_by_address: dict[Hashable, Results] = {}
         self._heard_lately: deque[tuple[float, Results]] = deque()
         """The values of `_heard` in the last `LAG_SECONDS`, with their times."""
@@ -74,7 +74,7 @@ class Tally:
             failed=self._failed,
             results=self._results(),
             is_silent=may_be_silent and not heard,
-            is_paused=all(one.is_paused for one in programs),
+            is_paused=bool(programs) and all(one.is_paused for one in programs),
             programs=len(programs),
         )
 

@@ -15,7 +15,7 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.long_running.trials import Fault
-from vacnet.api.conditions import RECOVERY_SECONDS, TargetProblem, Topic
+from vacnet.api.conditions import ENDING_SECONDS, TargetProblem, Topic
 from vacnet.api.rollouts import HostRollout
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import MACHINES_READ, describe_end
@@ -31,7 +31,7 @@ from vacnet.machines.rows import read_outcome
 from vacnet.outcomes import Kind
 from vacnet.problems import Problem
 from vacnet.record.rows import MachineRecord, RecordError
-from vacnet.view.faults import describe_fault, failing_trial
+from vacnet.view.faults import describe_fault, failing_trial, failing_version
 from vacnet.view.long_running import keeps_taking_jobs
 
 CHECK_SECONDS = 2.0
@@ -103,6 +103,7 @@ class Rollouts(msgspec.Struct):
             outdated=row.outdated,
             on_trial=row.on_trial,
             is_vacated=row.slots_vacated > 0,
+            awaits_jobs=row.awaits_jobs,
             has_run=row.has_run,
             is_latest=self.versions.is_latest(name),
             may_try=may_try(StartCheck(target, self.agent().scheduler.capacity, now)),
@@ -133,7 +134,7 @@ class Rollouts(msgspec.Struct):
             stop = stop if stop and stop.revision == revision else None
             if target.rollout.is_stopped and target.rollout.row(target.local, now).stopped:
                 stops[target.name] = replace(stop or await self._explain(target), seen_at=now)
-            elif stop and target.rollout.is_active and now < stop.seen_at + RECOVERY_SECONDS:
+            elif stop and target.rollout.is_active and now < stop.seen_at + ENDING_SECONDS:
                 stops[target.name] = stop
         self._stops = stops
         self.warnings.replace(Topic.ROLLOUT, filter(None, self._problems(now)))
@@ -141,7 +142,9 @@ class Rollouts(msgspec.Struct):
     def _problems(self, now: float) -> Iterator[Problem | None]:
         yield from (stop.problem for stop in self._stops.values())
         yield from (_no_room(target, now) for target in self._targets())
-        yield from (failing_trial(target) for target in self._targets() if target.name not in self._stops)
+        for target in self._targets():
+            if target.name not in self._stops:
+                yield failing_trial(target) or failing_version(target, now)
         for name in self.revisions.targets:
             yield from (self.images.failure(name), self.revisions.problem(name))
 

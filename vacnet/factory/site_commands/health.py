@@ -1,7 +1,7 @@
 """Runs the `health_command` of the host and of each target, and keeps machines from starting while one fails.
 
-A check has to fail twice in a row, so that one bad moment stops nothing. If it fails again soon after it has
-passed, its warning stays for a while, so that it does not come and go.
+A check has to fail twice in a row, so that one bad moment stops nothing. If it keeps failing now and then,
+its warning says so and stays for a while, so that it does not come and go.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ from vacnet.factory.host import HostMonitor, boot_seconds
 from vacnet.fetch.commands import CommandFailedError, CommandRunner, Output, program_of
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
+from vacnet.view.recurrence import REMEDY, Recurrence
 
 QUIET_SECONDS = 600.0
-"""How long a warning keeps its words, and how long a check that failed again soon must pass to end it."""
+"""How long a warning keeps its words."""
 UNCHECKED = Problem("health.unchecked", "health_command has not returned its first result yet")
 
 
@@ -54,35 +55,38 @@ class _Check(msgspec.Struct):
     failures: int = 0
     """In a row."""
     worded_at: float = -math.inf
-    passes_since: float = -math.inf
-    is_flapping: bool = False
+    course: Recurrence = msgspec.field(default_factory=Recurrence)
 
     @property
     def fails(self) -> bool:
         return self.failures > 1
 
     def note_pass(self, not_here: Problem | None, now: float) -> None:
-        if self.fails:
-            self.passes_since = now
+        self.course.note(now, fails=False)
         self.failures = 0
         self.not_here = not_here
         self.has_result = True
 
     def note_failure(self, problem: Problem, now: float) -> None:
         was_failing = self.fails
-        was_shown = self.warning(now) is not None
         self.failures += 1
         self.has_result |= self.fails
         if self.fails and not was_failing:
             self.not_here = None
-            self.is_flapping = now < self.passes_since + QUIET_SECONDS
-        if self.fails and (not was_shown or now >= self.worded_at + QUIET_SECONDS):
+            self.course.note(now, fails=True)
+        if self.fails and (not was_failing or now >= self.worded_at + QUIET_SECONDS):
             self.failure = problem
             self.worded_at = now
 
-    def warning(self, now: float) -> Problem | None:
-        is_shown = self.fails or (self.is_flapping and now < self.passes_since + QUIET_SECONDS)
-        return self.failure if is_shown else None
+    def warning(self, name: str, now: float) -> Problem | None:
+        machines = f"{name} machines" if name else "machines"
+        if self.course.keeps_returning(now):
+            text = f"health_command keeps failing now and then, and no {machines} start here while it does"
+            return TargetProblem("health.keeps-failing", text, REMEDY, target=name)
+        if not (self.fails and self.failure):
+            return None
+        text = f"no {machines} will start here: {self.failure.text}"
+        return TargetProblem(self.failure.code, text, self.failure.remedy, target=name)
 
 
 class HealthCommands(msgspec.Struct):
@@ -149,13 +153,5 @@ class HealthCommands(msgspec.Struct):
             Rule.HEALTH_NOT_HERE: {name: check.not_here for name, check in checks.items()},
         }
         self.host.set_blocked(blocked)  # all at once, or a machine could start in between
-        found = {name: check.warning(now) for name, check in checks.items()}
-        self.warnings.replace(
-            Topic.HEALTH, [_warning(name, one, checks[name]) for name, one in found.items() if one]
-        )
-
-
-def _warning(name: str, problem: Problem, check: _Check) -> Problem:
-    what = f"no {name} machines will start" if name else "no machines will start"
-    text = f"{what} here{' every now and then' if check.is_flapping else ''}: {problem.text}"
-    return TargetProblem(problem.code, text, problem.remedy, target=name)
+        found = (check.warning(name, now) for name, check in checks.items())
+        self.warnings.replace(Topic.HEALTH, filter(None, found))

@@ -7,7 +7,7 @@ from contextlib import nullcontext
 
 import msgspec
 
-from vacnet.api.conditions import FAULT_SHOWN_SECONDS, TargetProblem, Topic
+from vacnet.api.conditions import ENDING_SECONDS, FAULT_SHOWN_SECONDS, TargetProblem, Topic
 from vacnet.config.model import Target
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds
@@ -37,7 +37,13 @@ def variables_of(spec: Spec) -> dict[str, str]:
 class _Failure(msgspec.Struct, frozen=True):
     command: str
     problem: TargetProblem
+    first_at: float
     at: float
+
+    @property
+    def shown_until(self) -> float:
+        """The pause before the next try doubles, so it is about as long as the failures have lasted."""
+        return self.at + min(FAULT_SHOWN_SECONDS, self.at - self.first_at + ENDING_SECONDS)
 
 
 class Prologs(msgspec.Struct):
@@ -70,7 +76,9 @@ class Prologs(msgspec.Struct):
                 f"{cause.remedy}; vacnet retries automatically, or when you run `vacnet target wake {name}`"
             )
             problem = TargetProblem(cause.code, text, remedy, target=name)
-            self._failures[name] = _Failure(command, problem, boot_seconds())
+            now = boot_seconds()
+            before = self._failures.get(name)
+            self._failures[name] = _Failure(command, problem, before.first_at if before else now, now)
             raise UnavailableError(cause) from None
         else:
             self._failures.pop(name, None)
@@ -79,11 +87,11 @@ class Prologs(msgspec.Struct):
         return output.strip()
 
     def review(self) -> None:
-        """Warn of each target whose last prolog has failed, unless that was long ago or it was edited."""
+        """Warn of each target whose last prolog has failed, unless its pause is over or it was edited."""
         commands = {target.name: target.prolog_command for target in self.targets()} if self._failures else {}
         self._failures = {
             name: failure
             for name, failure in self._failures.items()
-            if commands.get(name) == failure.command and boot_seconds() < failure.at + FAULT_SHOWN_SECONDS
+            if commands.get(name) == failure.command and boot_seconds() < failure.shown_until
         }
         self.warnings.replace(Topic.PROLOGS, [failure.problem for failure in self._failures.values()])

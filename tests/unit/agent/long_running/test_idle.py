@@ -32,6 +32,12 @@ LARGE = replace(NEW, jobs_per_processor=4)
         a_job_waits=(idle_after(reading(waiting=1)), NEW, {}, 0),
         it_is_set_aside=(idle_after(reading(waiting=1), set_aside=1), NEW, {}, 4),
         three_jobs_run=(idle_after(reading(held=3)), NEW, {"workers_reporting": 4}, 1),
+        dead_workers_have_left_jobs_behind=(
+            idle_after(reading(held=12, is_exact=False)),
+            NEW,
+            {"workers_reporting": 4, "jobs_running": 2},
+            2,
+        ),
         a_minimum=(idle_after(reading(held=1)), replace(NEW, min_machines_running=3), {}, 1),
         large_workers_without_reports=(idle_after(reading(held=9)), LARGE, {"workers_reporting": 3}, 0),
         two_of_them_have_all_jobs=(

@@ -10,6 +10,7 @@ from tests.unit.agent.long_running.site import FIRST, FIXED, LAST, Site, outdate
 from tests.unit.agent.small_space import NOW
 from vacnet.agent.long_running import leaving
 from vacnet.agent.workers.activity import Activity
+from vacnet.agent.workers.faults import Fault
 from vacnet.api.rules import Rule
 from vacnet.api.vetoes import VETOES, Veto
 from vacnet.decide.host_failures import LocalBackOff
@@ -274,20 +275,20 @@ def test_the_worker_of_a_minimum_does_not_leave_for_its_built_in_age():
 
 
 @pytest.mark.parametrize(
-    ("activity", "reason", "was_stuck"),
+    ("activity", "reason"),
     **cases(
-        stuck=(reporting(is_overdue=True), leaving.STUCK, True),
-        unhealthy_with_a_job=(reporting(1, is_unhealthy=True), leaving.UNHEALTHY, False),
+        stuck=(reporting(is_overdue=True), Fault.STUCK),
+        unhealthy_with_a_job=(reporting(1, is_unhealthy=True), Fault.UNHEALTHY),
     ),
 )
-def test_a_faulty_worker_is_replaced_after_five_seconds(activity, reason, was_stuck):
+def test_a_faulty_worker_is_replaced_after_five_seconds(activity, reason):
     site = Site(fixed(1))
     (faulty,) = site.add(activity=activity)
     assert reasons(site) == []
     assert site.due == 5
     site.wait(5)
     assert reasons(site) == [reason]
-    assert faulty.was_stuck is was_stuck
+    assert faulty.fault is reason
 
 
 @pytest.mark.parametrize(
@@ -305,7 +306,7 @@ def test_a_request_says_whether_the_worker_hangs_at_its_start(activity, command,
     site.target.watch.is_readable = is_readable
     site.ask()
     assert site.asked[0].hangs_at_start is hangs
-    assert not machine.was_stuck
+    assert machine.fault is None
 
 
 def test_the_host_ahead_gives_up_its_surplus_first():

@@ -98,6 +98,13 @@ def test_four_workers_start_at_once_and_their_number_doubles_every_five_seconds(
     assert Workers().grow(*range(25), waiting=50, has_moved=True) == {0: 4, 5: 8, 10: 16, 15: 32, 20: 50}
 
 
+@pytest.mark.parametrize(("waiting", "slots"), [(300, 8), (299, 16), (277, 16), (276, 8)])
+def test_workers_quadruple_if_the_count_falls_but_would_last_a_minute(waiting, slots):
+    workers = Workers()
+    workers.grow(0, waiting=300)
+    assert workers.needed(5, waiting=waiting) == slots
+
+
 def test_the_first_step_is_four_workers_however_many_slots_each_has():
     assert Workers(target=FIVE_SLOTS_EACH).needed(0, waiting=99) == 20
 

@@ -21,6 +21,7 @@ from vacnet.agent.queues.asking import QueueWatch
 from vacnet.config.model import Proof
 from vacnet.config.queue import Queue, QueueKind
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.target_status import QueueAnswer
 from vacnet.decide.tickets import lot
 from vacnet.gossip.rows import NOT_COUNTED, Asking
 
@@ -116,6 +117,12 @@ def test_a_poll_that_hangs_is_repeated_after_twice_the_timeout(later, asks):
 def test_a_command_that_fails_is_run_ever_less_often(factory, target, seconds, times):
     watch = after_a_poll(None, target)
     assert polls(watch, factory, line(), seconds, target=target, waiting=None) == times
+
+
+def test_a_command_that_has_failed_is_run_again_after_a_minute_if_another_host_gets_answers():
+    target = make_queue(work_seconds=10)
+    reports = line({"waiting_at": NOW + 5})
+    assert polls(after_a_poll(None, target), THIRD, reports, 130, target=target, waiting=None) == [60]
 
 
 @pytest.mark.parametrize(
@@ -317,3 +324,44 @@ def test_under_version_3_jobs_are_served_by_machines_without_an_earlier_verdict(
     watch.apply_version_3(make_status(QUEUE, launched=10, **answered(5)))
     status = make_status(QUEUE, launched=launched, unproven=unproven, **answered(5, answered_at))
     assert watch.apply_version_3(status).demand.wanted == wanted
+
+
+def after_polls(*steps, shares_way=True):
+    """Return a watch after own polls that fail or succeed, and answers of another host, six seconds apart."""
+    watch = make_watch()
+    watch.shares_way = shares_way
+    status = make_status(QUEUE)
+    for number, step in enumerate(steps):
+        now = NOW + 6 * number
+        if step == "other":
+            status = replace(status, answer=QueueAnswer(now, now), answered_at=now)
+        elif step != "nothing":
+            watch.ask_out_of_turn(now)
+            assert watch.should_ask(QUEUE, THIRD, line(), now)
+            watch.record(None if step == "fails" else 0, now)
+        watch.follow_others(status, now)
+    return watch
+
+
+@pytest.mark.parametrize(
+    ("steps", "is_cut_off"),
+    [
+        (("fails", "other", "fails"), True),
+        (("other", "fails", "fails"), False),
+        (("fails", "fails", "other"), False),
+        (("fails", "other", "fails", "succeeds"), False),
+        (("fails", "other", "fails", "nothing", "nothing"), False),
+    ],
+    ids=str,
+)
+def test_a_host_is_cut_off_while_others_get_answers_between_its_failures(steps, is_cut_off):
+    assert after_polls(*steps).is_cut_off == is_cut_off
+
+
+def test_a_factory_whose_workers_run_elsewhere_is_never_cut_off():
+    assert not after_polls("fails", "other", "fails", shares_way=False).is_cut_off
+
+
+def test_a_failed_poll_is_repeated_as_soon_as_another_host_has_an_answer():
+    assert after_polls("fails", "other").should_ask(QUEUE, THIRD, line(), NOW + 6)
+    assert not after_polls("fails", "nothing").should_ask(QUEUE, THIRD, line(), NOW + 6)

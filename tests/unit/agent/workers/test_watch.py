@@ -10,6 +10,7 @@ from vacnet.agent.events import QueueAnswered
 from vacnet.agent.workers.news import QueueCounters, WorkerReport, WorkersReported
 from vacnet.agent.workers.watch import WorkerWatch
 from vacnet.api.workers import WorkerState
+from vacnet.config.queue import Queue, QueueKind
 from vacnet.gossip.worker_rows import Jobs, Workers
 
 BEGAN_AT = NOW - 100
@@ -241,3 +242,18 @@ def test_the_row_has_faulty_workers_only_if_this_host_would_replace_one(faulty_s
 
 def test_a_row_without_workers_gets_none():
     assert WorkerWatch(BEGAN_AT).add_to(make_row(), NOW) == make_row()
+
+
+@pytest.mark.parametrize(("kind", "is_final"), [(QueueKind.SIDEKIQ, True), (QueueKind.RQ, False)])
+def test_only_sidekiqs_pause_is_for_good(kind, is_final):
+    watched = Watched(queue=Queue(kind=kind, url="redis://broker"))
+    watched.report(is_paused=True)
+    assert watched.worker.activity.report.is_paused_for_good == is_final
+
+
+def test_an_adopted_worker_that_was_silent_at_first_brings_no_old_jobs():
+    watched = Watched(ADOPTED)
+    watched.report(is_silent=True)
+    for seconds in range(2, 70, 2):
+        watched.report(seconds, done=500)
+    assert watched.watch.jobs(NOW + 70).done_per_minute == 0
