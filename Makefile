@@ -96,7 +96,7 @@ wording: ## record what vacnet says in tests/wording/ again; read the difference
 	@tools/bootstrap dev
 	RECORD_WORDING=1 $(PYTHON_BIN) -m pytest -q -n 2 -m "not slow" $(TESTS)
 
-fuzz: ## further seeds, sizes and combinations (hours), selected and resumed as with test-all; if all run, also make search
+fuzz: ## further seeds, sizes and combinations, and the chaos trial (hours), selected and resumed as with test-all; if all run, also make search
 	@tools/bootstrap dev
 	@$(RUN_PARTS) --tier=fuzz
 	@$(if $(PART)$(SINCE)$(SUBJECT)$(filter-out tests,$(TESTS)),,$(MAKE) --no-print-directory search)

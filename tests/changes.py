@@ -30,8 +30,8 @@ TOOLS = ("tests/unit/tools",)
 TESTS_OF = {
     # A room also selects its folder in tests/unit/.
     "vacnet/accounting": FACTORY,
-    "vacnet/agent": (*SIMULATION, *FACTORY, *integration("storms")),
-    "vacnet/agent/long_running": (*SIMULATION, *FACTORY, *integration("queues", "deploy")),
+    "vacnet/agent": (*SIMULATION, *FACTORY, *integration("storms", "chaos")),
+    "vacnet/agent/long_running": (*SIMULATION, *FACTORY, *integration("queues", "deploy", "chaos")),
     "vacnet/agent/workers": (*SIMULATION, *integration("queues")),
     "vacnet/api": (*FACTORY, *integration("hosts")),
     "vacnet/brokers": QUEUES,
@@ -52,7 +52,7 @@ TESTS_OF = {
     "vacnet/drivers/openstack": integration("openstack", "docker", "metadata", "queues"),
     "vacnet/drivers/process": (*PROCESSES, *integration("apptainer", "guest/test_cgroup_v2.py")),
     "vacnet/drivers/process/services": integration("private", "ci_runner", "guest"),
-    "vacnet/factory": (*FACTORY, *integration("faults", "hostile", "storms")),
+    "vacnet/factory": (*FACTORY, *integration("faults", "hostile", "storms", "chaos")),
     "vacnet/factory/reports": (*FACTORY, *integration("queues")),
     "vacnet/factory/revisions": (*FACTORY, *integration("deploy", "docker")),
     "vacnet/factory/site_commands": (*FACTORY, *integration("ci_runner")),
@@ -64,7 +64,7 @@ TESTS_OF = {
     "vacnet/record": (*FACTORY, *integration("faults")),
     "vacnet/simulate": (*SIMULATION, *integration("pages/test_watching_pages.py")),
     "vacnet/site": PUSHES,
-    "vacnet/view": (*SIMULATION, *FACTORY),
+    "vacnet/view": (*SIMULATION, *FACTORY, *integration("chaos")),
     **dict.fromkeys(
         (
             *("vacnet/__init__.py", "vacnet/command_errors.py", "vacnet/disk.py", "vacnet/exits.py"),

@@ -27,7 +27,7 @@ PARTS = (
     Part("workers", 6, integration("as_is", "compose", "examples", "programs", "queues")),
     Part("pilots", 8, integration("pilots")),
     Part("applications", 1, integration("applications")),
-    Part("sites", 5, integration("ci_runner", "demo", "deploy", "hosts", "pages", "storms")),
+    Part("sites", 5, integration("chaos", "ci_runner", "demo", "deploy", "hosts", "pages", "storms")),
     Part("containers", 3, integration("apptainer", "docker", "faults", "private")),
     Part("testbed", 1, integration("testbed"), is_heavy=True),
     Part("libvirt", 1, integration("libvirt"), is_heavy=True),

@@ -28,6 +28,11 @@ def probe_bwrap() -> str:
     return f"bwrap makes no sandbox here: {tried.stderr.strip()}" if tried.returncode else ""
 
 
+def probe_cc() -> str:
+    """Return why tests cannot compile the library that shifts a clock; empty when they can."""
+    return _runs("cc", "gcc")
+
+
 def probe_curl() -> str:
     """Return why scripts that report back by curl cannot run; empty when they can."""
     return _runs("curl", "curl")

@@ -30,6 +30,7 @@ from tests.engines.private_docker import opened_tun, probe_private_docker
 from tests.engines.probe import (
     probe_ansible,
     probe_bwrap,
+    probe_cc,
     probe_curl,
     probe_libvirt,
     probe_lintian,
@@ -97,6 +98,7 @@ ENGINES: Mapping[str, Engine] = {
             on_demand=True,
         ),
         Engine(name="bwrap", probe=probe_bwrap, packages=("bubblewrap",)),
+        Engine(name="cc", probe=probe_cc, packages=("gcc", "libc6-dev"), on_demand=True),
         Engine(
             name="cloud-init",
             probe=probe_cloud_init,

@@ -1,0 +1,5 @@
+import jobs
+from celery import Celery
+
+app = Celery()
+app.task(jobs.work, name="work")
