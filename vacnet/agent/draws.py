@@ -86,7 +86,8 @@ class Draws(msgspec.Struct, frozen=True):
     def _would_claim_rest(self, target: ScheduledTarget) -> bool:
         if target.claim.step is not ClaimStep.CLAIMED or target.status.state is not WindowState.GROWING:
             return False
-        more = min(target.machines_due, target.status.available - target.status.taken.bit_count()) - 1
+        free = tickets.free_tickets(target.status, except_factory=target.claim.factory)
+        more = min(target.machines_due, len(list(free))) - 1
         size = target.definition.min_processors
         return size <= self.capacity.free(self.now).processors <= more * size
 
