@@ -50,10 +50,22 @@ if len(sys.argv) == 2:
 pool = []
 signal.signal(signal.SIGTERM, lambda *_: [os.kill(pid, signal.SIGINT) for pid in pool])
 pool += [os.fork() or work(steps) for steps in sys.argv[1:]]
+if "POOL_HAS_THREAD" in os.environ:
+    threading.Thread(target=time.sleep, args=(3600,), daemon=True).start()
 for _ in pool:
     os.wait()
 """
 """Each argument lists the steps of one worker, which says in which step it got the signal."""
+LIKE_SUDO = """
+import os, signal, sys
+
+child = os.fork() or os.execv(sys.argv[1], sys.argv[1:])
+signal.signal(signal.SIGTERM, lambda number, _: os.kill(child, number))
+while os.WIFSTOPPED(os.waitpid(child, os.WUNTRACED)[1]):
+    os.kill(os.getpid(), signal.SIGSTOP)
+    os.kill(child, signal.SIGCONT)
+"""
+"""What `sudo`, `su` and `runuser` do, which need root."""
 LATE_JOB = "ready=0,taking=1.5,job=3600"
 
 
@@ -61,9 +73,9 @@ LATE_JOB = "ready=0,taking=1.5,job=3600"
 def start():
     with ExitStack() as stack:
 
-        def start(*workers, script=""):
+        def start(*workers, script="", shell="sh"):
             words = [sys.executable, "-c", WORKER, *workers]
-            words = ["sh", "-c", script.format(shlex.join(words))] if script else words
+            words = [shell, "-c", script.format(shlex.join(words))] if script else words
             main = stack.enter_context(
                 subprocess.Popen(words, stdout=subprocess.PIPE, bufsize=0, process_group=0)
             )
@@ -132,6 +144,22 @@ def test_a_job_cannot_end_while_a_slow_engine_sends_the_signal(start):
 def test_the_workers_of_a_pool_get_the_signal_in_their_jobs_although_these_never_overlap(start):
     workers = ("ready=0" + ",job=0.4,taking=1.6" * 9, "ready=0" + ",taking=1,job=0.4,taking=0.6" * 9)
     assert ask(start(*workers)) == ["job", "job"]
+
+
+def test_a_pool_with_a_thread_of_its_own_still_waits_for_its_workers(start, monkeypatch):
+    monkeypatch.setenv("POOL_HAS_THREAD", "yes")
+    assert ask(start(*["ready=0,taking=3,job=3600"] * 2)) == ["job", "job"]
+
+
+def test_a_script_with_job_control_does_not_take_its_worker_for_ended(start):
+    script = "set -m; trap 'kill $!' TERM; {} & wait $!; [ $? = 143 ] && echo asked; wait"
+    assert sorted(ask(start("ready=0,job=20", script=script, shell="bash"))) == ["asked", "job"]
+
+
+def test_a_launcher_that_stops_with_its_worker_still_passes_the_signal_on(start, tmp_path):
+    (tmp_path / "like_sudo.py").write_text(LIKE_SUDO)
+    script = f"trap 'kill $!' TERM; (exec -a sudo {sys.executable} {tmp_path}/like_sudo.py {{}}) & wait; wait"
+    assert ask(start("ready=0,job=3600", script=script, shell="bash")) == ["job"]
 
 
 def test_a_script_gets_the_signal_when_that_is_safe_for_its_worker(start):

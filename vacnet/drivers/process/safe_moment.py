@@ -4,7 +4,7 @@ From asking Redis for a job until beginning it, RQ counts as idle, so the signal
 /proc shows two moments that lie outside that time:
 
 - While it runs a job, it catches SIGALRM, for the job's timeout. It is paused until the signal has arrived,
-  so that the job cannot end in between.
+  so that the job cannot end in between, unless its parent would notice that.
 - If it has slept for `IDLE_SECONDS` without waking, its queues are empty. A race remains: Redis may hand it a
   job during the one round trip in which it hangs up.
 
@@ -33,6 +33,7 @@ WATCH_SECONDS = 0.2
 ARRIVAL_SECONDS = 2.0
 """How long a signal may take that a script, a pool or an engine passes on."""
 LOOK_SECONDS = 0.002
+STOP_WITH_CHILD = frozenset({"runuser", "su", "sudo"})
 
 
 class Watch:
@@ -101,13 +102,23 @@ class TimedLeaving(leaving.Leaving):
         return self._with_threads(current) or ([] if current.is_shell else [current])
 
     def _with_threads(self, one: Candidate) -> list[Candidate]:
-        """A worker has a second thread, which listens for commands."""
-        if one.catches and one.process.threads > 1 and one.name not in leaving.LAUNCHERS:
-            return [one]
-        return [worker for child in self._children(one) for worker in self._with_threads(child)]
+        """A worker has a second thread, which listens for commands. A pool may have one too, for tracing."""
+        has_threads = one.catches and one.process.threads > 1 and one.name not in leaving.LAUNCHERS
+        children = (child for child in self._children(one) if child.process.is_fork or not has_threads)
+        below = [worker for child in children for worker in self._with_threads(child)]
+        return [one, *below] if has_threads else below
+
+    def _would_parent_notice(self, worker: Candidate) -> bool:
+        """Return whether a pause would stop its launcher too, or end the `wait` of a script with `set -m`."""
+        if (found := processes.find_process(worker.process.parent)) is None:
+            return False
+        parent = Candidate(found, self._number)
+        return parent.name in STOP_WITH_CHILD or (parent.is_shell and found.group != worker.process.group)
 
     def _is_safe(self, worker: Candidate) -> bool:
         if worker.catches_alarm and not worker.is_paused:
+            if self._would_parent_notice(worker):
+                return True
             self._send(worker, signal.SIGSTOP)
             worker = self._await(worker, lambda it: it.is_paused, now() + ARRIVAL_SECONDS) or worker
         if worker.is_paused and worker.catches_alarm:
