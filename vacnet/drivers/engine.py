@@ -295,7 +295,11 @@ class EngineDriver(ABC, Generic[Obj]):
                 self._unpinned_until = time.monotonic() + UNPINNED_SECONDS
                 doing = "pin machines (pin_processors); for now they may use all CPUs"
                 log.warning(
-                    "engine.round-failed", engine=self.traits.name, doing=doing, error=refusal.message
+                    "engine.round-failed",
+                    engine=self.traits.name,
+                    doing=doing,
+                    error=refusal.message,
+                    retry_seconds=UNPINNED_SECONDS,
                 )
             if (obj := (await self._list_objects()).get(spec.id)) is not None:
                 await self._delete(obj)

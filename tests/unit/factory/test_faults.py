@@ -51,6 +51,11 @@ def test_what_may_happen_once_is_shown_if_it_goes_on_and_ends_within_a_minute(cl
     assert recent_faults(clock[0] + 55.0) == []
 
 
+def test_a_fault_is_shown_until_the_next_attempt_that_its_line_announces(clock):
+    _fail("engine.round-failed", doing="pin machines", retry_seconds=600.0)
+    assert [len(recent_faults(clock[0] + later)) for later in (600.0, 660.0)] == [1, 0]
+
+
 def test_two_stalls_that_are_far_apart_are_no_warning(clock):
     _fail("loop.stalled")
     clock[0] += 600.0

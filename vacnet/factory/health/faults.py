@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, MutableMapping
 
 import msgspec
+from msgspec.structs import replace
 from structlog.typing import WrappedLogger
 
 from vacnet.agent.capacity import BUG_PAUSE_SECONDS
@@ -98,6 +99,8 @@ def note_fault(
     name = str(line.get("event"))
     if kind := FAULTS.get(name):
         problem = Problem(name, kind.template.format_map(line), FAULT_REMEDY)
+        if isinstance(pause := line.get("retry_seconds"), float):
+            kind = replace(kind, shown_seconds=pause + ENDING_SECONDS)
         now = boot_seconds()
         if fault := _faults.pop(problem, None):
             fault.follow(now)
