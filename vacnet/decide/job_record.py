@@ -27,6 +27,9 @@ BAD_PART = 1 / 4
 """A version that fails this part of the jobs that used to succeed is cleared about once in 100 times."""
 RUN_MAX = 2
 """Of failures in a row, only so many count. The others are most likely an outage."""
+OUTAGE_SECONDS = 300.0
+OUTAGE_FAILURES = 10
+"""Failures in a row that reach both are blamed on the version after all, or it would pass with them."""
 ROUND_SECONDS = 5.0
 ROUNDS_KEPT = 180
 BURST_ROUNDS = 7
@@ -78,6 +81,8 @@ class Doubt(msgspec.Struct):
     _owed: float = JOBS_MIN
     """The successes that are still needed."""
     _in_a_row: int = 0
+    _failing_since: float = math.inf
+    _has_long_outage: bool = False
     _rounds: list[Attempts] = msgspec.field(default_factory=list)
     """The jobs that count. Rounds without any are left out, so that both ends of an outage are neighbours."""
     _round_number: float = -math.inf
@@ -88,8 +93,11 @@ class Doubt(msgspec.Struct):
 
     def add(self, new: Attempts, record: Attempts, now: float) -> None:
         """Take the jobs since the last call. Their order is unknown, so a success may have ended any run."""
-        failed = min(new.failed, RUN_MAX * (new.succeeded + 1) - self._in_a_row)
-        self._in_a_row = 0 if new.succeeded else self._in_a_row + failed
+        failed = min(new.failed, RUN_MAX * (new.succeeded + 1) - min(RUN_MAX, self._in_a_row))
+        self._in_a_row = 0 if new.succeeded else self._in_a_row + new.failed
+        self._failing_since = min(self._failing_since, now) if self._in_a_row else math.inf
+        is_long = now >= self._failing_since + OUTAGE_SECONDS
+        self._has_long_outage = is_long and self._in_a_row >= OUTAGE_FAILURES
         self.total += new
         self._owed = min(OWED_MAX, self._owed - new.succeeded + failed * _successes_per_failure(record))
         if counted := failed + new.succeeded:
@@ -104,8 +112,9 @@ class Doubt(msgspec.Struct):
             return
         is_worse = partial(_is_worse_without_burst, self._rounds, record)
         sure = SURE if record.failed else SURE_IF_SPOTLESS
-        self.is_worse = is_worse(length=BURST_ROUNDS, failures=FAILURES_MIN, limit=sure) and is_worse(
-            length=LONG_BURST_ROUNDS, failures=FAILURES_MIN_WITHOUT_LONG_BURST, limit=LIKELY
+        self.is_worse = self._has_long_outage or (
+            is_worse(length=BURST_ROUNDS, failures=FAILURES_MIN, limit=sure)
+            and is_worse(length=LONG_BURST_ROUNDS, failures=FAILURES_MIN_WITHOUT_LONG_BURST, limit=LIKELY)
         )
 
 

@@ -82,7 +82,8 @@ def test_enough_successes_end_the_doubt(before, record, successes):
         as_the_old_version_did=(times(EVERY_FOURTH, 900), jobs(150, 50), False),
         five_times_as_many=(times(EVERY_FOURTH, 200), jobs(190, 10), True),
         nine_of_ten=(times([GOOD, *[BAD] * 9], 300), SPOTLESS, True),
-        a_long_outage=([GOOD, *[BAD] * 900, GOOD, BAD], SPOTLESS, False),
+        a_long_outage=([GOOD, *[BAD] * 300, GOOD, BAD], SPOTLESS, False),
+        every_job_for_over_five_minutes=([GOOD, *[BAD] * 301], SPOTLESS, True),
         outages_that_return=(times([*[BAD] * 20, *[GOOD] * 50], 900), SPOTLESS, False),
         a_minute_of_trouble_among_usual_failures=(
             [*times(EVERY_TENTH, 20), *[jobs(5, 5)] * 60, *times(EVERY_TENTH, 20)],
@@ -104,6 +105,11 @@ def test_enough_successes_end_the_doubt(before, record, successes):
 )
 def test_a_version_is_worse_only_if_its_failures_go_on(readings, record, expected):
     assert doubt_after(readings, record).is_worse is expected
+
+
+@pytest.mark.parametrize(("count", "expected"), [(9, False), (10, True)])
+def test_rare_jobs_need_ten_failures_in_a_row(count, expected):
+    assert doubt_after([GOOD, *[BAD] * count], pause=60).is_worse is expected
 
 
 @pytest.mark.parametrize(("count", "expected"), [(24, False), (32, True)])
