@@ -38,21 +38,29 @@ class LostWorkers(msgspec.Struct):
 
     expected_back: int = 0
     """So many workers of silent hosts are not lost yet, and count towards the minimum."""
-    lost_at: float = math.inf
-    """When those are lost whose hosts have fallen silent last."""
-    _silent: int = 0
+    _silences: list[tuple[float, int]] = msgspec.field(default_factory=list)
+    """When the workers that have fallen silent are lost, and how many they are with all earlier ones."""
     _overdue: int = 0
 
+    @property
+    def lost_at(self) -> float:
+        """When the next ones are lost."""
+        return self._silences[0][0] if self._silences else math.inf
+
+    @property
+    def _silent(self) -> int:
+        return self._silences[-1][1] if self._silences else self._overdue
+
     def follow(self, status: TargetStatus, now: float) -> None:
-        before = self._silent
-        self._silent = status.machines_silent
-        if self._silent > before:
-            self.lost_at = now + SILENT_SECONDS
-        if now >= self.lost_at:
-            self._overdue = self._silent
-            self.lost_at = math.inf
-        self._overdue = min(self._overdue, self._silent)
-        self.expected_back = min(status.target.min_machines_running, self._silent - self._overdue)
+        """Follow the sum of all silent hosts. Those that fell silent last are taken to return first."""
+        silent = status.machines_silent
+        if silent > self._silent:
+            self._silences.append((now + SILENT_SECONDS, silent))
+        self._silences = [(at, min(count, silent)) for at, count in self._silences]
+        while now >= self.lost_at:
+            _, self._overdue = self._silences.pop(0)
+        self._overdue = min(self._overdue, silent)
+        self.expected_back = min(status.target.min_machines_running, silent - self._overdue)
 
     def uncounted(self, status: TargetStatus) -> Uncounted:
         """Return what to leave out of a status. All workers of a kind are taken to be of the same size."""

@@ -23,6 +23,8 @@ def follow(silent_by_time, **options):
         after_a_minute=({0: 1, 30: 1, 60: 1}, 0),
         more_than_the_minimum=({0: 5}, 2),
         a_second_host=({0: 1, 60: 1, 70: 2}, 1),
+        the_first_of_two_within_a_minute=({0: 1, 40: 2, 60: 2}, 1),
+        another_host_that_comes_and_goes=({0: 1, 30: 2, 35: 1, 60: 1}, 0),
         a_host_that_falls_silent_again=({0: 1, 60: 1, 70: 0, 80: 1}, 1),
     ),
 )
