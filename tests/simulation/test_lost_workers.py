@@ -1,17 +1,21 @@
 """Workers that cannot work keep no queue from running. The faults and the checks are those of storms."""
 
+import itertools
+
 import pytest
 
 from tests.simulation.site_storms.faults import Fault, Kind
 from tests.simulation.site_storms.plan import Plan, PlannedTarget
 from tests.simulation.site_storms.storm import Storm
 from vacnet.agent import events
+from vacnet.agent.long_running.leaving import NOT_NEEDED
 from vacnet.simulate.site import Payload
 
 pytestmark = pytest.mark.medium
 
 PROGRAM = {"target_share": 1, "machine_model": "process", "command": "celery worker"}
 CELERY = {**PROGRAM, "idle_seconds": 120, "queue": {"kind": "celery", "url": "redis://broker"}}
+RQ = CELERY | {"command": "rq worker", "queue": {"kind": "rq", "url": "redis://broker"}}
 SINGLETON = {**PROGRAM, "min_machines_running": 1, "max_machines_running": 1}
 PAYLOAD = Payload(boot_seconds=(3, 3), work_seconds=5, counts_running=False)
 AT, END = 200.0, 2000.0
@@ -60,6 +64,32 @@ def test_a_capped_queue_runs_again_within_four_minutes(kind, cap):
     assert site.until(AT - 1).workers() == [2, 0]
     assert not site.jobs_move(AT + 30)
     assert site.jobs_move(AT + 240)
+
+
+@pytest.mark.parametrize("kind", [Kind.FROZEN, Kind.CUT_OFF])
+def test_a_worker_that_fails_while_idle_and_is_sent_away_as_surplus_is_lost_once_jobs_wait(kind):
+    site = Site(fault(kind), jobs=((1, 5), (150, 3), (1100, 500)), max_machines_running=1)
+    assert [one.reason for one in site.until(1099).effects(events.AskToLeave)] == [NOT_NEEDED]
+    assert site.jobs_move(1100 + 240)
+
+
+def test_a_worker_of_rq_that_freezes_in_a_job_just_before_a_drain_is_lost():
+    site = Site(fault(Kind.FROZEN), fault(Kind.DRAIN, at=AT + 20), options=RQ, max_machines_running=1)
+    assert site.jobs_move(AT + 240)
+
+
+@pytest.mark.parametrize("hosts", list(itertools.permutations(range(3), 2)))
+def test_the_successor_of_a_worker_that_is_cut_off_avoids_another_host_that_is(hosts):
+    others = tuple({0, 1, 2} - {hosts[0]})
+    faults = (fault(Kind.DRAIN, others, at=0.0, until=AT - 50), fault(Kind.CUT_OFF, hosts))
+    targets = {"app": PlannedTarget(CELERY | {"max_machines_running": 1}, PAYLOAD, ((1, 5000),), (0, 1, 2))}
+    sizes = ({"processors": 2},) * 3
+    storm = Storm(Plan(seed=1, seconds=END, hosts=sizes, targets=targets, faults=faults, has_datagrams=True))
+    storm.begin()
+    storm.clock.run_until(AT + 30)
+    moves = storm.workloads["app"].moves
+    storm.clock.run_until(AT + 240)
+    assert storm.workloads["app"].moves > moves
 
 
 def test_a_factory_that_restarts_within_a_minute_keeps_its_places_under_the_cap():

@@ -121,6 +121,17 @@ class OwnMachine(msgspec.Struct):
         return self.definition.is_long_running and self.leave_by is None and self.ended_at is None
 
     @property
+    def is_finishing(self) -> bool:
+        """Return whether it was asked to leave without a fault, and may still be running its last jobs."""
+        report = self.activity.report
+        queue = self.definition.queue
+        if self.leave_by is None or self.fault or report is None:
+            return False
+        if report.is_silent and not (queue and queue.library.is_silent_while_leaving):
+            return False
+        return report.running > 0 or not report.programs  # a restart of the factory has lost its last report
+
+    @property
     def unfinished(self) -> bool:
         """Return whether it still takes room on this host."""
         return self.ended_at is None

@@ -15,7 +15,6 @@ import msgspec
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.long_running.demand import counts_all_running
-from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.workers.throughput import MINUTE
 from vacnet.api.conditions import ENDING_SECONDS, WAITING_SECONDS, TargetProblem, Topic
 from vacnet.config.libraries.recognise import explains_no_reports
@@ -166,7 +165,7 @@ def _may_be_busy(target: ScheduledTarget, hosts: Sequence[Member], course: _Cour
     if counts_all_running(status) and not status.answer.running:
         return False
     cannot_report = _cannot_report(target, course)
-    if any(_is_finishing(one) if one.activity.has_reported else cannot_report for one in own):
+    if any(one.is_finishing if one.activity.has_reported else cannot_report for one in own):
         return True
     idle_hosts = set(_hosts_with((Topic.STANDSTILL,), target, hosts))
     rows = [one.row for one in others if one.factory not in idle_hosts]
@@ -182,9 +181,8 @@ def _note_reports(course: _Course, target: ScheduledTarget, now: float) -> None:
     if status.workers_reporting:
         course.explained_until = now + LATE_SECONDS
     elif target.demand.has_count and status.answer.running != NOT_COUNTED and not status.machines_running:
-        course.explained_until = (
-            now  # where running jobs are not counted, new ones may hide one that is taken
-        )
+        # Where running jobs are not counted, new ones may hide one that is taken.
+        course.explained_until = now
 
 
 def _cannot_report(target: ScheduledTarget, course: _Course) -> bool:
@@ -197,12 +195,6 @@ def _cannot_report(target: ScheduledTarget, course: _Course) -> bool:
     if not (source and queue and queue.library.has_reports):
         return True
     return source.need.taken_at >= course.explained_until or explains_no_reports(target.definition)
-
-
-def _is_finishing(worker: OwnMachine) -> bool:
-    """Return whether it had a job when it was asked to leave. Some workers cease to report then."""
-    report = worker.activity.report
-    return not worker.is_serving and worker.fault is None and report is not None and report.running > 0
 
 
 def _unheard(row: TargetRow) -> bool:

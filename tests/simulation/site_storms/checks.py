@@ -30,11 +30,11 @@ def require(holds, promise, details):
 
 
 def _lost_sizes(node, target):
-    """Return the processors of each worker that was asked to leave as faulty, and has outlasted its grace."""
+    """Return the processors of each faulty worker that was asked to leave, and has outlasted its grace."""
     return [
         one.processors
         for one in node.running(target)
-        if fault_in(one.leave_reason)
+        if (fault_in(one.leave_reason) or node.workloads[target].cannot_work(node.workers.get(one.uuid)))
         and node.clock.now + 1 >= node.workers[one.uuid].leave_by + one.definition.grace_seconds
     ]
 

@@ -61,6 +61,9 @@ class StormWorkload(Workload):
         else:
             super().ask_to_leave(worker, leave_by)
 
+    def cannot_work(self, worker):
+        return worker is not None and (worker in self.frozen or self.is_cut_off(worker.factory))
+
     def _stands_still(self, worker):
         if worker.stays and self.is_cut_off(worker.factory):
             self._cut_off[worker] = None

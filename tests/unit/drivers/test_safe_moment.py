@@ -73,9 +73,9 @@ LATE_JOB = "ready=0,taking=1.5,job=3600"
 def start():
     with ExitStack() as stack:
 
-        def start(*workers, script="", shell="sh"):
+        def start(*workers, script="", interpreter="sh"):
             words = [sys.executable, "-c", WORKER, *workers]
-            words = [shell, "-c", script.format(shlex.join(words))] if script else words
+            words = [interpreter, "-c", script.format(shlex.join(words))] if script else words
             main = stack.enter_context(
                 subprocess.Popen(words, stdout=subprocess.PIPE, bufsize=0, process_group=0)
             )
@@ -153,13 +153,13 @@ def test_a_pool_with_a_thread_of_its_own_still_waits_for_its_workers(start, monk
 
 def test_a_script_with_job_control_does_not_take_its_worker_for_ended(start):
     script = "set -m; trap 'kill $!' TERM; {} & wait $!; [ $? = 143 ] && echo asked; wait"
-    assert sorted(ask(start("ready=0,job=20", script=script, shell="bash"))) == ["asked", "job"]
+    assert sorted(ask(start("ready=0,job=20", script=script, interpreter="bash"))) == ["asked", "job"]
 
 
 def test_a_launcher_that_stops_with_its_worker_still_passes_the_signal_on(start, tmp_path):
     (tmp_path / "like_sudo.py").write_text(LIKE_SUDO)
     script = f"trap 'kill $!' TERM; (exec -a sudo {sys.executable} {tmp_path}/like_sudo.py {{}}) & wait; wait"
-    assert ask(start("ready=0,job=3600", script=script, shell="bash")) == ["job"]
+    assert ask(start("ready=0,job=3600", script=script, interpreter="bash")) == ["job"]
 
 
 def test_a_script_gets_the_signal_when_that_is_safe_for_its_worker(start):

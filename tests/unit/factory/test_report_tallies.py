@@ -56,7 +56,7 @@ def test_a_report_says_how_many_programs_it_adds_up():
 def test_a_program_that_the_broker_has_forgotten_is_silent_and_then_counted_once():
     before, after = [Program("m", "a", 1, 5, 1)], [Program("m", "a", 0, 6, 1)]
     assert report_after(before, []) == WorkerReport(
-        uuid="m", running=1, done=5, failed=1, results=Results(4, 1), is_silent=True
+        uuid="m", running=1, done=5, failed=1, results=Results(4, 1), is_silent=True, is_stale=True
     )
     assert report_after(before, [], after) == WorkerReport(
         uuid="m", running=0, done=6, failed=1, results=Results(5, 1)
@@ -126,3 +126,11 @@ def test_the_events_of_one_rollout_do_not_count_in_the_next():
     tally.forget_results()
     tally.add_results({"master": Results(1, 0)}, 40)
     assert tally.report(may_be_silent=False).results == Results(1, 0)
+
+
+def test_the_last_numbers_of_a_program_are_stale_even_while_an_outage_excuses_its_silence():
+    tally = Tally("m")
+    tally.update([Program("m", "a", 0, 5, 1)])
+    tally.update([])
+    report = tally.report(may_be_silent=False)
+    assert (report.is_silent, report.is_stale) == (False, True)

@@ -15,6 +15,7 @@ from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.asking import RETRY_SECONDS
 from vacnet.agent.workers.activity import ANNOUNCE_SECONDS
 from vacnet.decide import tickets
+from vacnet.gossip.rows import Asking
 
 CHECK_SECONDS = 15.0
 """A host that has had workers for so long, and cannot read their reports, polls their queue itself."""
@@ -22,14 +23,12 @@ CUT_OFF_SECONDS = 45.0
 """For so long jobs may wait while only other hosts reach the queue."""
 
 
-def follow_cut_off(target: ScheduledTarget, workers: Sequence[OwnMachine], now: float) -> float:
+def follow_cut_off(target: ScheduledTarget, now: float) -> float:
     """Mark the workers of a host that cannot reach their queue as faulty; return when to look again."""
     queue = target.local.queue
+    workers = [one for one in target.local.unfinished() if one.definition.is_long_running]
     waiting_since = target.space.backlog.since if workers and target.demand.waiting else math.inf
-    check_at = math.inf
-    if workers and queue.shares_way and not (target.watch.is_readable or queue.failures):
-        oldest_at = min(one.created_at for one in workers)
-        check_at = max(oldest_at + CHECK_SECONDS, queue.asked_at + RETRY_SECONDS)
+    check_at = _check_at(target, workers)
     if now >= check_at:
         queue.ask_out_of_turn(now)
     due = max(queue.cut_off_since, waiting_since) + CUT_OFF_SECONDS
@@ -39,6 +38,18 @@ def follow_cut_off(target: ScheduledTarget, workers: Sequence[OwnMachine], now: 
             target.local.invalidate_counts()
             target.space.mark_changed()
     return min((at for at in (check_at, due) if at > now), default=math.inf)
+
+
+def _check_at(target: ScheduledTarget, workers: Sequence[OwnMachine]) -> float:
+    """Return when to poll out of turn: if workers here are not heard, or may soon replace another host's."""
+    queue = target.local.queue
+    if not queue.shares_way or queue.failures or (workers and target.watch.is_readable):
+        return math.inf
+    due = queue.asked_at + RETRY_SECONDS
+    if workers:
+        return max(due, min(one.created_at for one in workers) + CHECK_SECONDS)
+    rows = (one.row for one in target.space.others() if one.live) if target.demand.waiting else ()
+    return due if any(row.machines_running and row.asking is Asking.FAILED for row in rows) else math.inf
 
 
 def follow_replacements(target: ScheduledTarget) -> None:

@@ -1,8 +1,9 @@
-"""Follows this host's workers that were asked to leave as faulty, and are still there.
+"""Follows this host's faulty workers that were asked to leave, and are still there.
 
-After its grace, such a worker is lost (`lost.py`), so that another can take its place. It may hold a job, so
-it is not killed. The exception is one that fails the admin's own health check, if it is known to be idle, or
-if it is a program that must run only once.
+The fault may show only after the request: a worker that hangs while its queue is empty is sent away as idle.
+Its grace then begins anew. After its grace, such a worker is lost (`lost.py`), so that another can take its
+place. It may hold a job, so it is not killed. The exception is one that fails the admin's own health check,
+if it is known to be idle, or if it is a program that must run only once.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ def review_leavers(target: ScheduledTarget, now: float) -> tuple[list[StopMachin
     stops = []
     due = math.inf
     for worker in target.local.unfinished():
+        if worker.leave_by is not None and worker.fault is None and worker.activity.fault:
+            worker.note_fault(worker.activity.fault, now)
         if worker.fault is None or worker.is_stopped:
             continue
         if now < worker.grace_ends_at:
@@ -39,4 +42,4 @@ def review_leavers(target: ScheduledTarget, now: float) -> tuple[list[StopMachin
 def _may_be_killed(worker: OwnMachine, target: ScheduledTarget) -> bool:
     definition = target.definition
     runs_only_once = definition.max_machines_running == 1 and not definition.has_count
-    return worker.fault is Fault.UNHEALTHY and (runs_only_once or worker.activity.running == 0)
+    return worker.fault is Fault.UNHEALTHY and (runs_only_once or worker.activity.reports_no_job)

@@ -77,7 +77,7 @@ class Leaving(msgspec.Struct):
         """
         target = self.target
         workers = [one for one in target.local.unfinished() if one.is_serving]
-        self.due = follow_cut_off(target, workers, self.now)
+        self.due = follow_cut_off(target, self.now)
         follow_replacements(target)
         is_rolling_out = target.rollout.is_active or target.rollout.is_stopped
         if (workers or is_rolling_out) and (reason := self._why_none_stays()):

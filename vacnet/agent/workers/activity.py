@@ -105,6 +105,10 @@ class Activity(msgspec.Struct):
         return None if self.report is None or self.report.is_silent else self.report.running
 
     @property
+    def reports_no_job(self) -> bool:
+        return self.report is not None and self.running == 0 and not self.report.is_stale
+
+    @property
     def state(self) -> WorkerState | None:
         if self.is_unhealthy:
             return WorkerState.UNHEALTHY

@@ -28,6 +28,8 @@ class WorkerReport(msgspec.Struct, frozen=True, kw_only=True):
     """None while they are unknown. Some are only counted while they are needed, and then from zero."""
     is_silent: bool = False
     """Whether its regular reports have ceased. The numbers are then its last ones."""
+    is_stale: bool = False
+    """The same, but also just after an outage of the broker, which excuses a silence."""
     is_paused: bool = False
     """Whether it was told to take no jobs, as by `rq suspend`."""
     is_paused_for_good: bool = False

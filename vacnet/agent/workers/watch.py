@@ -57,9 +57,8 @@ class WorkerWatch(msgspec.Struct):
             is_first = machine.uuid in reports and not machine.activity.has_reported
             if is_first and machine.created_at >= self.began_at:
                 machine.activity.start_seconds = now - (machine.started_at or now)
-            is_finishing = machine.leave_by is not None and machine.fault is None  # so it takes no jobs
-            report = _understood(reports.get(machine.uuid), machine)
-            machine.activity.read(report, replace(waiting, since=math.inf) if is_finishing else waiting, now)
+            its_jobs = replace(waiting, since=math.inf) if machine.is_finishing else waiting
+            machine.activity.read(_understood(reports.get(machine.uuid), machine), its_jobs, now)
             machine.follow_leaving(now)
         self.is_readable = event.reports is not None
         local.invalidate_counts()
@@ -156,7 +155,7 @@ def _verdicts(machines: list[OwnMachine]) -> list[tuple[bool, bool, bool]]:
 
 
 def _is_lost_and_idle(machine: OwnMachine) -> bool:
-    return machine.is_lost and machine.activity.running == 0
+    return machine.is_lost and machine.activity.reports_no_job
 
 
 def _increase(

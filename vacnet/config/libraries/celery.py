@@ -8,7 +8,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from vacnet.config.command_line import Command, Flags, Syntax, is_script
-from vacnet.config.libraries.library import AIRFLOW, UNSEEN, Library, Scheduler, Setup, Stop, Worker
+from vacnet.config.libraries.library import (
+    AIRFLOW,
+    UNSEEN,
+    Library,
+    Scheduler,
+    Setup,
+    Stop,
+    Worker,
+    has_no_heartbeats,
+)
 from vacnet.problems import Problem, with_effect
 
 RARE_HEARTBEAT_SECONDS = 10
@@ -204,7 +213,6 @@ _ON_OLD_CELERY = _ACKS_LATE.format("Celery's visibility_timeout (an hour)")
 _ON_RABBITMQ = _ACKS_LATE.format("RabbitMQ's consumer_timeout (30 minutes)")
 _HEARTBEATS_AT_EXIT_SINCE = (5, 6, 1)
 _POOLS_WITHOUT_THEM = ("solo", "threads")
-_NO_HEARTBEATS = re.compile(r"[?&]heartbeat=0(&|$)")
 _MINGLES = "waits a second for other workers when it starts"
 
 
@@ -317,7 +325,7 @@ def _check_stop(stop: Stop) -> Iterator[Problem]:
 def _check_heartbeats(worker: Worker, stop: Stop) -> Iterator[Problem]:
     """No command shows `task_acks_late`, but we advise it, and Airflow sets it."""
     url = worker.url or stop.rabbitmq_url
-    if not url.startswith(("amqp", "pyamqp")) or all(map(_NO_HEARTBEATS.search, url.split(";"))):
+    if not url.startswith(("amqp", "pyamqp")) or has_no_heartbeats(url):
         return
     remedy = "add ?heartbeat=0 to the broker's address, for the worker and in `queue`"
     if (pool := worker.parsed.value("--pool")) in _POOLS_WITHOUT_THEM:
@@ -349,6 +357,7 @@ LIBRARY = Library(
     hides_running_jobs=True,  # unless the application sets `task_acks_late`
     has_reports=True,
     reports_done_jobs=True,
+    is_silent_while_leaving=True,
     may_drop_held_jobs=True,
     code_variables=("CELERY_APP", "CELERY_CONFIG_MODULE", "CELERY_LOADER"),
     python_package="celery",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
@@ -132,6 +133,8 @@ class Library(msgspec.Struct, frozen=True, kw_only=True):
     """Whether each worker's reports count the jobs that it has ended."""
     may_miss_signal: bool = False
     """Whether a worker that begins further jobs after its stop signal has missed it, and is not just slow."""
+    is_silent_while_leaving: bool = False
+    """Whether a worker sends no reports while it finishes its last jobs."""
     never_resumes: bool = False
     """Whether a worker that was told to take no more jobs can only be restarted."""
     may_drop_held_jobs: bool = False
@@ -159,3 +162,8 @@ class Library(msgspec.Struct, frozen=True, kw_only=True):
 
 NO_LIBRARY = Library(title="")
 """For the kinds of queues that any program can fill."""
+
+
+def has_no_heartbeats(url: str) -> bool:
+    """Return whether all of a URL's alternatives turn RabbitMQ's heartbeats off."""
+    return all(re.search(r"[?&]heartbeat=0(&|$)", one) for one in url.split(";"))

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from vacnet.config.command_line import Command, find_commands
 from vacnet.config.libraries.kinds import LIBRARIES, QueueKind
-from vacnet.config.libraries.library import Library, Worker
+from vacnet.config.libraries.library import Library, Worker, has_no_heartbeats
 from vacnet.config.model import Target
 
 
@@ -45,7 +45,7 @@ def lacks_task_events(target: Target) -> bool:
 
 def may_drop_held_jobs(target: Target) -> bool:
     """Return whether its queue shows jobs that RabbitMQ may take back from a worker that is leaving."""
-    if not (target.queue and target.queue.management_url):
+    if not (target.queue and target.queue.management_url) or has_no_heartbeats(target.queue.url):
         return False
     return any(library.may_drop_held_jobs for library in _libraries_of(target))
 

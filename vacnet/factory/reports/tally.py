@@ -74,6 +74,7 @@ class Tally:
             failed=self._failed,
             results=self._results(),
             is_silent=may_be_silent and not heard,
+            is_stale=not heard,
             is_paused=bool(programs) and all(one.is_paused for one in programs),
             programs=len(programs),
         )

@@ -11,8 +11,8 @@ from vacnet.config.queue import QUEUE
 CELERY = ("celery", "-A", "shop", "worker")
 
 
-def site_of(kind="celery", command=("/start.sh",), **options):
-    queue = QUEUE({"kind": kind, "url": "amqp://broker", "name": "jobs", "management_url": "http://broker"})
+def site_of(kind="celery", command=("/start.sh",), url="amqp://broker", **options):
+    queue = QUEUE({"kind": kind, "url": url, "name": "jobs", "management_url": "http://broker"})
     site = Site(replace(NEW, work_command="", queue=queue, command=command, **options))
     site.add(3)
     return site
@@ -41,6 +41,10 @@ def test_all_workers_of_celery_stay_and_none_gives_way_while_a_job_is_held(kind,
     site.answer(0, 1)
     assert (site.target.demand.idle == 0) is all_stay
     assert (asked_within(site, 300, running=1) == 0) is all_stay
+
+
+def test_without_heartbeats_they_leave_although_a_job_is_held():
+    assert asked_within(site_of(url="amqp://broker?heartbeat=0"), 300, running=1) > 0
 
 
 def test_they_leave_once_no_job_is_held():

@@ -42,6 +42,7 @@ def test_a_worker_counts_until_its_grace_is_over():
         unhealthy_and_idle=(Fault.UNHEALTHY, reporting(), {}, STOPPED),
         unhealthy_and_busy=(Fault.UNHEALTHY, reporting(1), {}, LOST),
         unhealthy_and_silent=(Fault.UNHEALTHY, reporting(report={"is_silent": True}), {}, LOST),
+        idle_before_an_outage=(Fault.UNHEALTHY, reporting(report={"is_stale": True}), {}, LOST),
         the_only_worker_of_a_queue=(Fault.UNHEALTHY, Activity(), {"max_machines_running": 1}, LOST),
         a_program_without_a_maximum=(Fault.UNHEALTHY, Activity(), NO_QUEUE, LOST),
         a_program_that_runs_once=(
