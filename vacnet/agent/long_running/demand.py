@@ -18,7 +18,7 @@ from vacnet.agent.long_running.load import Keep, Need, Reading
 from vacnet.agent.long_running.lost import LostWorkers
 from vacnet.agent.long_running.plan import Limits, Plan, Wanted, plan
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.queues.asking import GAP_SECONDS_MIN
+from vacnet.agent.queues.asking import GAP_SECONDS_MIN, VALID_PERIODS
 from vacnet.config.model import Target
 from vacnet.decide import tickets
 from vacnet.decide.backoff import WindowState
@@ -70,9 +70,12 @@ class LongRunningDemand(DemandSource):
         return factory in self._started_at
 
     def record_answer(self, answer: QueueAnswered, now: float) -> None:
+        """Record a poll. Its `has_moved` refers to this factory's last one, which may be long ago."""
+        queue = self.local.queue
+        is_recent = now < (queue.answered_at or now) + VALID_PERIODS * self.local.target.work_seconds
         super().record_answer(answer, now)
         if answer.waiting is not None:
-            self.local.queue.record_load(answer.running, has_moved=answer.has_moved)
+            queue.record_load(answer.running, has_moved=answer.has_moved and is_recent)
 
     def woken(self) -> None:
         self.need.try_again()
