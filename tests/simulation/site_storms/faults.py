@@ -74,6 +74,10 @@ class Flaw(enum.StrEnum):
     DEAF = "deaf"
     FAILS_JOBS = "fails-jobs"
     UNHEALTHY = "unhealthy"
+    FAILS_SOME_JOBS = "fails-some-jobs"
+
+
+WHOLE_FLAWS = [flaw for flaw in Flaw if flaw is not Flaw.FAILS_SOME_JOBS]
 
 
 class Fault(msgspec.Struct, frozen=True):

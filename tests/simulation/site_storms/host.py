@@ -26,6 +26,8 @@ from vacnet.simulate.node import ASK_SECONDS
 from vacnet.simulate.payloads import START_SECONDS
 from vacnet.simulate.quick.direct_gossip import DirectGossip
 
+FAILS_EVERY = {Flaw.FAILS_JOBS: 1, Flaw.FAILS_SOME_JOBS: 4}
+
 
 class DirectAgent(Agent):
     """Reads the rows of others without datagrams, but never puts off a decision as quick simulations do."""
@@ -147,6 +149,8 @@ class StormNode(FaultyNode, kw_only=True):
             if has(Kind.SLOW_QUEUE)
             else ASK_SECONDS
         )
+        if target.queue and target.queue.management_url:  # Celery's held messages count as one job
+            answer = replace(answer, running=min(1, answer.running))
         stuck = self.storm.suffer(Kind.STUCK_JOBS, target=name)
         count = 0 if has(Kind.COUNTS_ZERO) else answer.waiting + (stuck.detail if stuck else 0)
         if not has(Kind.SILENT_QUEUE):
@@ -165,8 +169,10 @@ class StormNode(FaultyNode, kw_only=True):
             return replace(report, is_silent=True)
         if report and worker in workload.quiet:
             return replace(report, is_paused=True, is_paused_for_good=True)
-        fails = report and workload.flaws.get(worker) is Flaw.FAILS_JOBS
-        return replace(report, results=Results(failed=report.done)) if fails else report
+        if report and (every := FAILS_EVERY.get(workload.flaws.get(worker))):
+            failed = report.done // every
+            return replace(report, results=Results(report.done - failed, failed))
+        return report
 
     def _make(self, order):
         uuid, target = order.uuid, order.target

@@ -17,6 +17,7 @@ from tests.simulation.site_storms.faults import (
     FOR_ANY_TARGET,
     REPOSITORY,
     STANDSTILLS,
+    WHOLE_FLAWS,
     Fault,
     Flaw,
     Kind,
@@ -38,6 +39,10 @@ DEPLOYS_PART, RIVALS_PART, REPORTS_PART, FLAWS_PART = 0.5, 0.4, 0.5, 0.6
 EXTRAS_PART = 0.2
 """So many storms have shared GPUs, so many epilogs, and so many hosts in reserve."""
 STANDSTILLS_PART = 0.3
+HELD_JOBS_PART = 0.2
+DEAD_QUEUE_PART = 0.5
+RABBITMQ = {"kind": "rabbitmq", "url": "amqp://broker", "name": "a", "management_url": "http://broker"}
+PROGRAM_OPTIONS = ("work_command", "user_data", "container_command", "entrypoint")
 PILOTS_PART = 0.3
 TRAPS_PART = 0.3
 PILOT = "pilot"
@@ -146,7 +151,7 @@ def draw(seed, pace=None, *, may_have_pilot=True):
     )
     has_pilot = may_have_pilot and pace in (MINUTES, DAYS) and extras.random() < PILOTS_PART
     plan = _with_pilot(extras, pace, plan) if has_pilot else plan
-    return _with_standstills(extras, pace, plan) if pace is MINUTES else plan
+    return _with_harms_to_jobs(extras, plan) if pace is MINUTES else plan
 
 
 def definition(name, options):
@@ -223,7 +228,7 @@ def _deploy_flaws(rng, targets, seconds):
         if {"idle_seconds", "queue"} <= target.options.keys() and rng.random() < FLAWS_PART:
             targets[name] = replace(target, arrivals=((0, between(rng, 10, JOBS_MAX)), *target.arrivals))
             at = rng.uniform(0.2, 0.5) * seconds
-            yield Fault(Kind.BROKEN_VERSION, at, seconds, target.hosts, name, rng.choice(list(Flaw)))
+            yield Fault(Kind.BROKEN_VERSION, at, seconds, target.hosts, name, rng.choice(WHOLE_FLAWS))
             if rng.random() < 0.5:
                 target.options.update(worker_health_command="true", worker_health_seconds=between(rng, 5, 60))
 
@@ -273,18 +278,60 @@ def _with_pilot(rng, pace, plan):
     )
 
 
-def _with_standstills(rng, pace, plan):
+def _with_harms_to_jobs(rng, plan):
+    for add in (_with_standstills, _with_held_jobs, _with_partial_flaws, _with_dead_queue):
+        plan = add(rng, plan)
+    return plan
+
+
+def _with_standstills(rng, plan):
     """Return the plan with workers that stop working while jobs wait. A frozen one may fail its check."""
     targets, faults = dict(plan.targets), list(plan.faults)
     for name, target in plan.targets.items():
         if {"idle_seconds", "queue"} <= target.options.keys():
             for kind in [kind for kind in STANDSTILLS if rng.random() < STANDSTILLS_PART]:
-                fault = _fault(rng, pace, kind, len(plan.hosts), {name: target}, plan.seconds)
+                fault = _fault(rng, MINUTES, kind, len(plan.hosts), {name: target}, plan.seconds)
                 faults.append(replace(fault, detail=kind is Kind.FROZEN and rng.random() < 0.5))
                 arrivals = (*targets[name].arrivals, (fault.at / 2, 20), (fault.at, 20))
                 targets[name] = replace(target, arrivals=arrivals)
     if rng.random() < EXTRAS_PART:
         rng.choice(plan.hosts)["in_cloud"] = True
+    return replace(plan, targets=targets, faults=tuple(sorted(faults, key=lambda fault: fault.at)))
+
+
+def _with_held_jobs(rng, plan):
+    """Return the plan with Celery on RabbitMQ, whose jobs run again if a busy worker is asked to leave."""
+    targets = dict(plan.targets)
+    for name, target in plan.targets.items():
+        if {"idle_seconds", "work_command"} <= target.options.keys() and rng.random() < HELD_JOBS_PART:
+            options = {key: value for key, value in target.options.items() if key not in PROGRAM_OPTIONS}
+            options |= {"command": "celery worker", "queue": RABBITMQ}
+            payload = replace(target.payload, counts_running=True)
+            targets[name] = replace(target, options=options, payload=payload)
+    return replace(plan, targets=targets)
+
+
+def _with_partial_flaws(rng, plan):
+    """Return the plan with half of the versions that fail jobs failing only some."""
+    faults = (
+        replace(one, detail=Flaw.FAILS_SOME_JOBS)
+        if one.detail is Flaw.FAILS_JOBS and rng.random() < 0.5
+        else one
+        for one in plan.faults
+    )
+    return replace(plan, faults=tuple(faults))
+
+
+def _with_dead_queue(rng, plan):
+    """Return the plan with a target whose workers all stop working, while no other can be created."""
+    names = sorted({one.target for one in plan.faults if one.kind in STANDSTILLS})
+    if not names or rng.random() >= DEAD_QUEUE_PART:
+        return plan
+    name, at = rng.choice(names), rng.uniform(0.1, 0.4) * plan.seconds
+    target = plan.targets[name]
+    kinds = (Kind.NOT_MADE, rng.choice((Kind.FROZEN, Kind.QUIET)))
+    faults = (*plan.faults, *(Fault(kind, at, plan.seconds, target.hosts, name) for kind in kinds))
+    targets = plan.targets | {name: replace(target, arrivals=(*target.arrivals, (0, 20), (at, 20)))}
     return replace(plan, targets=targets, faults=tuple(sorted(faults, key=lambda fault: fault.at)))
 
 

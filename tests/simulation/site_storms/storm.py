@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from tests.simulation.site_storms.checks import Checks
 from tests.simulation.site_storms.faults import Kind, facts_of
+from tests.simulation.site_storms.health_checks import HealthChecks
 from tests.simulation.site_storms.host import DirectAgent, StormNode
 from tests.simulation.site_storms.plan import definition
 from tests.simulation.site_storms.worker_checks import WorkerChecks
@@ -45,6 +46,7 @@ class Storm:
             name: StormWorkload(self, self.targets[name], one.payload) for name, one in plan.targets.items()
         }
         self.checks, self.worker_checks = Checks(self), WorkerChecks(self)
+        self.health_checks = HealthChecks(self)
         self.active = []
         self.whole_from = 0.0
         """From when all factories run and hear each other; infinity while they do not."""
@@ -93,6 +95,7 @@ class Storm:
     def rage(self):
         """Run through all faults. Then end what they left: holds, jobs that wait, and jobs that run."""
         self.begin()
+        self.health_checks.begin()
         for look in range(1, LOOKS + 1):
             self.clock.run_until(look / LOOKS * (self.plan.seconds + HEAL_SECONDS))
             self.checks.look()

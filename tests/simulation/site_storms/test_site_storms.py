@@ -10,7 +10,7 @@ import pytest
 
 import vacnet
 from tests.simulation.site_storms.faults import FOR_ANY_TARGET, STANDSTILLS, Flaw, facts_of
-from tests.simulation.site_storms.plan import PILOT, draw
+from tests.simulation.site_storms.plan import PILOT, RABBITMQ, draw
 from tests.simulation.site_storms.run import COMMAND, failure_of
 from tests.simulation.site_storms.storm import Storm
 from vacnet.agent.events import AgentSettings
@@ -81,6 +81,11 @@ def test_versions_with_every_flaw_are_drawn():
 
 def test_every_standstill_of_workers_is_drawn():
     assert {fault.kind for seed in range(100) for fault in draw(seed).faults} >= set(STANDSTILLS)
+
+
+def test_celery_on_rabbitmq_is_drawn():
+    targets = (target for seed in range(100) for target in draw(seed).targets.values())
+    assert any(target.options.get("queue") == RABBITMQ for target in targets)
 
 
 def test_pilots_with_every_trap_are_drawn():

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.simulation.site_storms.faults import Fault, Flaw, Kind
-from tests.simulation.site_storms.plan import HOUR, Plan, PlannedTarget
+from tests.simulation.site_storms.plan import HOUR, RABBITMQ, Plan, PlannedTarget
 from tests.simulation.site_storms.run import COMMAND, failure_of, narrowed
 from tests.simulation.site_storms.storm import Storm
 from vacnet.agent.restore import restore
@@ -140,12 +140,43 @@ def test_a_storm_passes_and_finds_a_bug_in_the_plan_for_workers(monkeypatch, fai
 
 
 def test_a_storm_passes_and_finds_that_a_version_which_hangs_has_replaced_workers(monkeypatch):
-    options = WORKERS | {"queue": {"kind": "rq", "url": "redis://broker"}}
-    storm = plan(replace(BROKEN, detail=Flaw.HANGS), jobs=100, life=10, seconds=400, **options)
-    del storm.targets["a"].options["work_command"]
+    queue = {"kind": "rq", "url": "redis://broker"}
+    storm = with_queue(queue, replace(BROKEN, detail=Flaw.HANGS), jobs=100, life=10, seconds=400)
     Storm(storm).rage()
     monkeypatch.setattr("vacnet.agent.long_running.concerns.explains_no_reports", lambda _: True)
     assert failure_of(storm).partition(":")[0] == "retired without a replacement"
+
+
+def with_queue(queue, *faults, **more):
+    storm = plan(*faults, **WORKERS | {"queue": queue} | more)
+    del storm.targets["a"].options["work_command"]
+    return storm
+
+
+CELERY = {"kind": "celery", "url": "redis://broker"}
+DEAD_QUEUE = [Fault(kind, 100, 700, BOTH, "a") for kind in (Kind.NOT_MADE, Kind.QUIET)]
+HARM_CASES = {
+    "a worker with a held job is taken for idle": (
+        with_queue(RABBITMQ, jobs=8, life=100, seconds=400, machine_model="process", command="celery worker"),
+        ("vacnet.agent.long_running.load.may_drop_held_jobs", lambda _: False),
+    ),
+    "health is OK during a standstill": (
+        with_queue(CELERY, *DEAD_QUEUE, jobs=999, life=10, seconds=700),
+        ("vacnet.view.standstill._may_be_busy", lambda *_: True),
+    ),
+    "health warns while jobs move": (
+        with_queue(CELERY, Fault(Kind.QUIET, 690, 700, BOTH, "a"), jobs=999, life=10, seconds=700),
+        ("vacnet.view.standstill._Course.is_overdue", lambda *_: True),
+    ),
+}
+
+
+@pytest.mark.parametrize("failure", HARM_CASES)
+def test_a_storm_passes_and_finds_a_repeated_job_or_wrong_health(monkeypatch, failure):
+    storm, bug = HARM_CASES[failure]
+    Storm(storm).rage()
+    monkeypatch.setattr(*bug)
+    assert failure_of(storm).partition(":")[0] == failure
 
 
 def rivals(**options):

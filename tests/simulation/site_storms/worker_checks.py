@@ -10,7 +10,9 @@ from tests.simulation.site_storms.faults import Flaw, Kind
 from vacnet.agent import events
 from vacnet.agent.long_running.leavers import STAYS_UNHEALTHY
 from vacnet.agent.long_running.leaving import NOT_NEEDED, OLD, OUTDATED
+from vacnet.agent.long_running.load import HELD_SECONDS
 from vacnet.agent.workers.faults import Fault
+from vacnet.config.libraries.recognise import may_drop_held_jobs
 
 CAP_SECONDS = 30.0
 """A lowered cap must be reached in this time."""
@@ -24,6 +26,7 @@ HIDES_REPORTS = {
     Kind.OLD_RULES,
     Kind.EDIT,
 }
+MISCOUNTS = {Kind.SLOW_QUEUE, Kind.FAILING_QUEUE, Kind.SILENT_QUEUE}
 
 
 def slots_of(workers):
@@ -65,14 +68,18 @@ class WorkerChecks:
             self._note_rivals(node.agent.scheduler.targets.values())
         if isinstance(what, events.StopMachine) and what.reason == STAYS_UNHEALTHY:
             self._check_kill(node, what.uuid)
-        if not (isinstance(what, events.AskToLeave) and what.by_signal and what.uuid in node.workers):
-            return
+        if isinstance(what, events.AskToLeave) and what.by_signal and what.uuid in node.workers:
+            self._check_request(node, what)
+
+    def _check_request(self, node, what):
         worker = node.machines[what.uuid]
         known = node.agent.scheduler.targets[worker.target]
         vacating = {one.uuid for one in known.rollout.vacancies.machines}
         self.gave_way_at += [self.storm.clock.now] * bool(what.waiting_target)
         if what.waiting_target or what.reason == NOT_NEEDED:
             self._check_minimum(node, worker)
+        if what.reason == NOT_NEEDED:
+            self._check_held_job(node, worker)
         if what.reason == Fault.STUCK:
             self._check_stuck(node, worker)
         if what.uuid in vacating:
@@ -104,6 +111,19 @@ class WorkerChecks:
         )
         is_sound = node.workloads[worker.target].is_listening(node.workers[worker.uuid])
         require(misleads or not is_sound, "a sound worker is called stuck", node.name)
+
+    def _check_held_job(self, node, machine):
+        """RabbitMQ would hand the job out again. No poll can show one that has only just been taken."""
+        target, worker = self._agreed(machine.target, CAP_SECONDS), node.workers[machine.uuid]
+        if (
+            not (target and may_drop_held_jobs(target) and worker.jobs)
+            or node.settings.overflow_after_seconds
+        ):
+            return
+        held_seconds = self.storm.clock.now - node.workloads[target.name].busy_since[worker]
+        is_shown = 2 * target.work_seconds < held_seconds < HELD_SECONDS
+        is_hidden = any(one.kind in MISCOUNTS and one.target == target.name for one in self.storm.plan.faults)
+        require(is_hidden or not is_shown, "a worker with a held job is taken for idle", node.name)
 
     def _check_kill(self, node, uuid):
         if (worker := node.workers.get(uuid)) and node.machines[uuid].definition.has_count:

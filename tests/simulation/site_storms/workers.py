@@ -43,6 +43,7 @@ class StormWorkload(Workload):
         """By worker."""
         self.frozen, self.quiet, self._cut_off = set(), set(), {}
         """Workers that take no jobs."""
+        self.busy_since = {}
 
     def is_cut_off(self, host):
         return bool(self.storm.suffer(Kind.CUT_OFF, host, self.target.name))
@@ -75,6 +76,11 @@ class StormWorkload(Workload):
             self._listening.pop(worker, None)
         else:
             super()._take_more(worker)
+
+    def _count_job(self, worker, more):
+        if not worker.jobs:
+            self.busy_since[worker] = self.storm.clock.now
+        super()._count_job(worker, more)
 
     def _job_done(self, worker):
         if worker not in self.frozen:
