@@ -14,7 +14,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from tests.integration.chaos.history import Harm, History, Record
-from tests.integration.chaos.plan import COUNTED, CUT_OFFS, HOSTS, POWER_CUTS, REDIS_OUTAGES
+from tests.integration.chaos.plan import COUNTED, CUT_OFFS, HOSTS, POWER_CUTS, REDIS_OUTAGES, Kind
 
 STUCK_SECONDS = 360
 WRONG_WARNING_SECONDS_MAX = 120
@@ -170,6 +170,8 @@ def _lost(history: History) -> list[Job]:
 def _explains(harm: Harm, job: Job) -> bool:
     """Tell whether a fault hit a job or its way to a worker. A fault of vacnet alone excuses no loss."""
     queue = job.sent.queue
+    if harm.kind is Kind.CLOCK_JUMP:
+        return _has_seen_jump(job, harm)
     if harm.kind not in (POWER_CUTS if queue == "pilot" else POWER_CUTS | REDIS_OUTAGES | CUT_OFFS):
         return False
     if job.began:
@@ -177,6 +179,13 @@ def _explains(harm: Harm, job: Job) -> bool:
         return is_hit and job.began.at < harm.end + (0 if harm.kind in POWER_CUTS else AFTERMATH_SECONDS)
     held_until = job.turn + (PREFETCH_SECONDS if queue == "celery" else 0)
     return harm.begin < held_until and job.sent.at < harm.end + AFTERMATH_SECONDS
+
+
+def _has_seen_jump(job: Job, harm: Harm) -> bool:
+    """RQ measures a job's timeout by the time of day, so it kills the job when the clock jumps ahead."""
+    if not (job.sent.queue in {"rq", "capped"} and job.began and job.began.host in harm.hosts):
+        return False
+    return any(job.began.at < at < job.began.at + job.began.seconds for at in (harm.begin, harm.end))
 
 
 def _seconds(begin: float, end: float) -> set[int]:

@@ -115,6 +115,8 @@ OF_PILOT = list(job("pilot", 1, 100, 110, seconds=20, host=2, ends=False))
         pytest.param(CUT_SHORT, Harm(Kind.POWER_CUT, (2,), 150, 200), False, id="after it was due to end"),
         pytest.param(CUT_SHORT, Harm(Kind.WIPE, (2,), 50, 105), False, id="before it began"),
         pytest.param(CUT_SHORT, Harm(Kind.REDIS_DOWN, HOSTS, 120, 130), True, id="its worker loses Redis"),
+        pytest.param(CUT_SHORT, Harm(Kind.CLOCK_JUMP, (2,), 50, 120), True, id="RQ's clock jumps in the job"),
+        pytest.param(CUT_SHORT, Harm(Kind.CLOCK_JUMP, (2,), 50, 200), False, id="it is only wrong meanwhile"),
         pytest.param(OF_PILOT, Harm(Kind.REDIS_DOWN, HOSTS, 120, 130), False, id="a pilot needs no Redis"),
         pytest.param(NEVER_BEGUN, Harm(Kind.WORKERS_CUT_OFF, (3,), 10, 50), True, id="a broken connection"),
         pytest.param(NEVER_BEGUN, Harm(Kind.WORKERS_CUT_OFF, (3,), 10, 30), False, id="long after that"),
