@@ -266,6 +266,22 @@ def test_crashes_soon_after_a_quick_rollout_show_as_a_failed_rollout_while_they_
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("shows_results", "resumes"), [(True, True), (False, False)], ids=["RQ", "no results"]
+)
+def test_crashes_at_the_start_are_forgotten_two_minutes_after_a_later_success(
+    monkeypatch, shows_results, resumes
+):
+    site = JudgedSite(monkeypatch, 1, 4, "max_machines_running = 2\n", shows_results=shows_results)
+    site.bad_host = site.nodes[0]
+    site.deploy(NEW)
+    site.watch(30)
+    site.bad_host = None
+    site.watch(110)
+    assert site.is_stopped
+    assert (OLD not in site.watch(150), not site.is_stopped) == (resumes, resumes)
+
+
 def test_one_crash_soon_after_a_quick_rollout_is_no_failed_rollout(monkeypatch):
     site = JudgedSite(monkeypatch)
     site.roll_out(NEW)

@@ -127,6 +127,7 @@ class OwnRollout(msgspec.Struct):
                     assert_never(step)
         if not self.is_active:
             self.verdicts.forget_early_ends()
+        self.verdicts.follow_successes(sums.succeeded, now)
         self.verdicts.has_fault_anywhere = bool(sums.fault)
         self.at_start.follow(self.revision, now, is_active=self.is_active)
 
@@ -213,7 +214,7 @@ class OwnRollout(msgspec.Struct):
             if works:
                 self.verdicts.note_work(machine, now, is_replacing=self.is_active)
             due.append(passes_at(machine))
-        due += [*self.vacancies.expire(local, now), self.judge.succession.due]
+        due += [*self.vacancies.expire(local, now), self.judge.succession.due, self.verdicts.outlived_at]
         due += [self.verdicts.not_made_until, self.verdicts.lasts_at, *self.progress.timers().values()]
         return min((at for at in due if at > now), default=math.inf)
 

@@ -88,6 +88,10 @@ class Verdicts(msgspec.Struct):
     fails_anyway: bool = False
     """Whether machines failed here while none was being replaced, and none has worked since."""
     _failures: list[Failure] = msgspec.field(default_factory=list)
+    outlived_at: float = math.inf
+    """When a successor anywhere will have outlived this host's crashes on trial."""
+    _succeeded_before: float = math.inf
+    """How many successors in the space had a success at the last look, unless one has failed here since."""
     _counted_since: float = math.inf
     """Machines from before may lack the change, so their passes do not count."""
     _usual_exit_at: float = -math.inf
@@ -144,6 +148,18 @@ class Verdicts(msgspec.Struct):
     def forget_early_ends(self) -> None:
         self._failures = [one for one in self._failures if one.is_error]
 
+    def follow_successes(self, succeeded: int, now: float) -> None:
+        """Forget crashes on trial once a later successor has run jobs, and nothing has failed here since.
+
+        Their cause was outside the version. A small target could never outweigh them with passes.
+        """
+        if now >= self.outlived_at:
+            self._failures = [one for one in self._failures if one.fault or one.lived_seconds]
+            self.outlived_at = math.inf
+        if self._failures and succeeded > self._succeeded_before:
+            self.outlived_at = min(self.outlived_at, now + LASTING_SECONDS)
+        self._succeeded_before = succeeded
+
     def forget_faults(self) -> None:
         self._failures = [one for one in self._failures if not one.fault]
 
@@ -172,6 +188,7 @@ class Verdicts(msgspec.Struct):
         if trial is None or trial.is_counted:
             self.passed = max(0, self.passed - 1)
         self.succeeded = set()
+        self.outlived_at = self._succeeded_before = math.inf
         if failure.at < self.lasts_at:  # the next review finds the oldest one that is left
             self.lasts_at = math.inf
         if trial:
