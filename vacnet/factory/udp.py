@@ -14,6 +14,9 @@ fragments. If a path's MTU is too small, there is a visible EMSGSIZE instead.
 Datagrams that the kernel drops because its buffer is full are reported with a remedy: a factory that loses
 many of them has an outdated view of the space.
 
+A datagram leaves from the address at which its receiver last reached this host. Otherwise the kernel would
+choose the host's first address, and NAT or a firewall would not take the datagram for an answer.
+
 Sources: ip(7), socket(7), udp(7); RFC 8085 section 3.2.
 """
 
@@ -46,7 +49,13 @@ DATAGRAM_BYTES_MAX = 2048
 SENDERS_KEPT = 4096
 """Enough for all peers of a large space, and some unknown senders."""
 
-# Not in Python's socket module: asm-generic/socket.h, linux/sock_diag.h
+ANCILLARY_BYTES = socket.CMSG_SPACE(20)
+"""Room for an in6_pktinfo, which is larger than an in_pktinfo."""
+Ancillary = list[tuple[int, int, bytes]]
+_ADDRESS_GONE = {errno.EINVAL, errno.ENETUNREACH, errno.EADDRNOTAVAIL}
+
+# Not in Python's socket module: linux/in.h, asm-generic/socket.h, linux/sock_diag.h
+IP_PKTINFO = 8
 SO_MEMINFO = 55
 MEMINFO_FIELDS = 9
 MEMINFO_DROPS = 8
@@ -68,8 +77,8 @@ class Endpoint:
         self.counters: Counter[str] = Counter()
         self._receive = receive
         self._sockets: list[socket.socket] = []
-        self._heard_on: dict[Address, socket.socket] = {}
-        """The socket on which each sender was last heard, most recent last, if there is a choice."""
+        self._heard_on: dict[Address, tuple[socket.socket, Ancillary]] = {}
+        """The socket and the local address at which each sender was last heard, most recent last."""
         try:
             self._sockets.extend(bind(address, fixed_port=fixed_port) for address in listen)
         except ListenError:
@@ -81,7 +90,8 @@ class Endpoint:
         """Sockets whose datagrams are being collected, with the timer that reads them."""
         self._first = {each.family == socket.AF_INET6: each for each in reversed(self._sockets)}
         """The first socket for IPv6 (True) and for IPv4."""
-        self._has_choice = len(self._first) < len(self._sockets)
+        for each in self._sockets:
+            _report_local_addresses(each)
 
     def watch(self, loop: asyncio.AbstractEventLoop, beat: HeartbeatInterval | None = None) -> None:
         """Begin to receive. With `beat`, datagrams are collected for a part of that heartbeat interval."""
@@ -109,15 +119,19 @@ class Endpoint:
             self._read(each, limit)
 
     def send(self, data: bytes, address: Address) -> None:
-        """Send a datagram from the socket that last heard its receiver, or the first of its family."""
-        source = self._heard_on.get(address) or self._first.get(":" in address[0])
+        """Send a datagram from where its receiver was last heard, or from the first socket of its family."""
+        source, local = self._heard_on.get(address) or (self._first.get(":" in address[0]), [])
         if source is None:
             self.counters["sent_no_such_family"] += 1
             return
         try:
-            source.sendto(data, address)
+            source.sendmsg([data], _as_source(local), 0, address)
         except OSError as error:
-            self._count("send", error)
+            if local and error.errno in _ADDRESS_GONE:  # a floating address has moved to another host
+                self._heard_on[address] = source, []
+                self.send(data, address)
+            else:
+                self._count("send", error)
             return
         self.counters["sent"] += 1
 
@@ -157,7 +171,7 @@ class Endpoint:
         """Read and pass on up to `limit` datagrams; return how many there were."""
         for count in range(limit):
             try:
-                data, address = source.recvfrom(DATAGRAM_BYTES_MAX)
+                data, local, _, address = source.recvmsg(DATAGRAM_BYTES_MAX, ANCILLARY_BYTES)
             except BlockingIOError:
                 return count
             except OSError as error:  # an ICMP error for something we sent; there may still be datagrams
@@ -165,20 +179,33 @@ class Endpoint:
                 continue
             self.counters["received"] += 1
             sender = reply_address(address)
-            if self._has_choice:
-                self._remember(sender, source)
+            self._remember(sender, source, local)
             self._receive(data, sender)
         return limit
 
-    def _remember(self, sender: Address, source: socket.socket) -> None:
-        """Remember which socket heard a sender, so that a host in two networks answers in the right one."""
+    def _remember(self, sender: Address, source: socket.socket, local: Ancillary) -> None:
         self._heard_on.pop(sender, None)
-        self._heard_on[sender] = source
+        self._heard_on[sender] = source, local
         if len(self._heard_on) > SENDERS_KEPT:
             del self._heard_on[next(iter(self._heard_on))]
 
     def _count(self, what: str, error: OSError) -> None:
         self.counters[f"{what}_{errno.errorcode.get(error.errno or 0, 'unknown').lower()}"] += 1
+
+
+def _report_local_addresses(source: socket.socket) -> None:
+    if source.family == socket.AF_INET6:
+        source.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+    else:
+        source.setsockopt(socket.IPPROTO_IP, IP_PKTINFO, 1)
+
+
+def _as_source(received: Ancillary) -> Ancillary:
+    """Keep the local address of a received pktinfo, but leave the interface to the routing table."""
+    return [
+        (level, kind, bytes(4) + info[4:] if level == socket.IPPROTO_IP else info[:16] + bytes(4))
+        for level, kind, info in received
+    ]
 
 
 def reply_address(address: tuple[Any, ...]) -> Address:

@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import socket
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -200,3 +201,15 @@ def test_a_real_socket_tells_what_it_was_granted():
         assert 0 < endpoint.receive_buffer_bytes() <= RECEIVE_BUFFER_BYTES
     finally:
         endpoint.close()
+
+
+@pytest.mark.parametrize("asked", ["127.0.0.1", "127.0.0.77"])
+def test_an_answer_leaves_from_the_address_that_was_asked(asked):
+    senders = []
+    endpoint = Endpoint(("0.0.0.0:0",), lambda _data, address: senders.append(address))
+    with closing(endpoint), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as peer:
+        peer.settimeout(5)
+        peer.sendto(b"question", there := (asked, endpoint.addresses()[0][1]))
+        endpoint.drain(1)
+        endpoint.send(b"answer", *senders)
+        assert peer.recvfrom(100) == (b"answer", there)
