@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from vacnet.agent.capacity import Capacity, ScheduledTarget, new_scheduled_target
 from vacnet.agent.claims import ClaimStep
 from vacnet.agent.constraints import StartCheck
+from vacnet.agent.declining import ask_declined
 from vacnet.agent.draws import Draws
 from vacnet.agent.events import AgentSettings, Effect
 from vacnet.agent.fitness import announce_need, fitness_of
@@ -243,6 +244,7 @@ class Scheduler:
         self._review_rollouts(now)
         self._review_long_running(now)
         self._review_spares(now)
+        self._review_declined(now)
         with self.capacity.same_occupants():
             ready = self._find_ready(members, now)
         choice = self._choose(ready, members, now) if ready else None
@@ -367,6 +369,12 @@ class Scheduler:
             self.wake(look.due)
             if stops or allowed != target.space.spares_allowed:
                 target.space.spares_allowed = allowed
+                self._update(target, now)
+
+    def _review_declined(self, now: float) -> None:
+        for target in self.in_turn(one for one in self.targets.values() if one.definition.yield_seconds):
+            if asked := list(ask_declined(target, self.host.facts, now)):
+                self.effects += asked
                 self._update(target, now)
 
     def _take_back(self, members: CountedMembers, now: float) -> None:

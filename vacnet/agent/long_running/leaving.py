@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
+from vacnet.agent.declining import DECLINED
 from vacnet.agent.events import AskToLeave
 from vacnet.agent.long_running.census import Group, census_of_host
 from vacnet.agent.long_running.faulty import follow_cut_off, follow_replacements, next_faulty
@@ -38,7 +39,7 @@ NOT_WANTED = {
     Rule.HOLD_SPACE: "its target is held",
     Rule.HOLD_HERE: "its target is held",
     Rule.HEALTH_FAILED: "health_command fails",
-    Rule.HEALTH_NOT_HERE: "health_command says so",
+    Rule.HEALTH_NOT_HERE: DECLINED,
 }
 CANNOT_CREATE = (
     Rule.ENGINE_AWAY,
