@@ -42,6 +42,8 @@ local SHAPES = {
         { "contents", "bytes" },
         { "is_for_all", "bool" },
         { "awaited", "bytes" },
+        { "files", "bytes" },
+        { "delivers", "bool" },
     },
     FactoryRow = {
         { "version", "int" },

@@ -38,6 +38,7 @@ TESTS_OF = {
     "vacnet/cli": (*FACTORY, *PAGES),
     "vacnet/cli/checks": (*FACTORY, *PAGES, *integration("queues", "examples")),
     "vacnet/cli/config": (*FACTORY, *PAGES, *integration("compose")),
+    "vacnet/cli/delivery": PUSHES,
     "vacnet/cli/hosts": PUSHES,
     "vacnet/cli/push": PUSHES,
     "vacnet/config": (*FACTORY, *PAGES, *integration("examples")),

@@ -54,7 +54,8 @@ def test_every_condition_has_a_status_and_a_meaning():
 
 
 def test_every_flag_on_the_wire_has_a_name():
-    shown = [flag for flag in Flags if flag is not Flags.REMOVED]  # a removed factory is not listed
+    # A removed factory is not listed, and `may_be_away` is a field of its own, because it is no trouble.
+    shown = [flag for flag in Flags if flag not in {Flags.REMOVED, Flags.MAY_BE_AWAY}]
     assert [flag.name for flag in shown] == [flag.name for flag in FactoryFlag]
 
 

@@ -15,8 +15,8 @@ groups:
   - name: vacnet
     rules:
       - alert: VacnetFactoryDown
-        expr: up{job="vacnet"} == 0
-        for: 5m
+        expr: up{job="vacnet"} == 0 unless on (job, instance) last_over_time(vacnet_may_be_away[30d]) == 1
+        for: 10m
         labels:
           severity: critical
         annotations:
@@ -96,8 +96,7 @@ groups:
           runbook: >-
             `vacnet factories` on any host lists the silent factories. Run `systemctl status vacnet` on each
             of their hosts. If the factory is running, run `vacnet peers check` on that host and on another
-            host. If a host is permanently gone, run `vacnet peers remove NAME` on any host, and also on
-            every host whose peers file lists it.
+            host. If a host is permanently gone, run `vacnet peers remove NAME` on any host.
       - alert: VacnetBadFiles
         expr: vacnet_problems{about=~"settings|keys|peers|pipes|targets|metrics"} > 0
         for: 15m

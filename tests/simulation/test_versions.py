@@ -226,6 +226,39 @@ def test_a_host_that_has_missed_a_push_starts_only_unchanged_targets_until_it_ha
     assert started_on(site, missed)
 
 
+def test_a_missed_push_that_has_arrived_frees_a_target_only_when_it_is_read(monkeypatch):
+    site = site_of(monkeypatch, 2, 2, LATE_JOBS)
+    first, missed = site.nodes
+    push(site, NEW, [first], is_for_all=True)
+    site.watch(20)
+    set_facts(missed, shared=SharedSettings(2, b"2", is_for_all=True))
+    assert set(site.watch(240)) == {NEW}
+    push(site, NEW, [missed])
+    site.watch(30)
+    assert started_on(site, missed)
+
+
+def test_a_host_that_has_the_same_files_is_not_held_back_by_missed_pushes(monkeypatch):
+    site = site_of(monkeypatch, 2, 2, LATE_JOBS)
+    first, missed = site.nodes
+    push(site, OLD, [first], is_for_all=True)
+    set_facts(missed, same_as_push=2)
+    site.watch(260)
+    assert started_on(site, missed)
+
+
+def test_a_returning_host_waits_two_minutes_for_a_delivery_even_if_only_it_can_run_the_target(monkeypatch):
+    site = site_of(monkeypatch, 2, 2, LATE_JOBS)
+    first, missed = site.nodes
+    set_facts(first, draining="repair")
+    push(site, NEW, [first], is_for_all=True, delivers=True)
+    site.watch(130)
+    missed.agent.host.stalled(3600, missed.now)  # as after a night's sleep
+    assert site.watch(int(versions.DELIVERY_SECONDS) - 10) == []
+    wording.check(reason(missed).words)
+    assert site.watch(60).count(OLD) == 2
+
+
 @pytest.mark.parametrize("obstacle", ["down", "drained", "too large", "crashes", "no image"])
 def test_it_runs_the_old_version_if_no_live_host_can_run_the_new_one(monkeypatch, obstacle):
     site = site_of(monkeypatch, 2, 2, LATE_JOBS)

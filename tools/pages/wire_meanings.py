@@ -274,6 +274,8 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "contents": ("hash", "stands for its document *contents*; empty: not known yet"),
         "is_for_all": ("", "that push was addressed to all hosts"),
         "awaited": ("", "for each host that the push names and that lacks it, two bytes of its name's hash"),
+        "files": ("hash", "stands for the files of that push, under its sealing key; empty: not known"),
+        "delivers": ("", "its host brings that push to hosts that have missed it, over ssh"),
     },
     "Condition": {
         "name": ("text", "a condition of `vacnet health`; printable"),

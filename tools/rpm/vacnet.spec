@@ -27,6 +27,7 @@ mv %{buildroot}/usr/share/zsh/vendor-completions/_vacnet %{buildroot}/usr/share/
 /usr/lib/systemd/system/vacnet.service
 /usr/lib/systemd/system/vacnet-cloud.service
 /usr/lib/systemd/system/vacnet-shutdown.service
+/usr/lib/systemd/system/vacnet-delivery@.service
 /usr/lib/systemd/system/*.d
 /usr/lib/sysusers.d/vacnet.conf
 /usr/lib/sysctl.d/60-vacnet.conf

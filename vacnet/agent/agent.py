@@ -207,6 +207,7 @@ class Agent:
                 self.scheduler.wake(now)
             case events.PeersChanged():
                 self.gossip.met.unresolved = event.unresolved
+                self.gossip.met.excused = event.excused
                 self.gossip.set_peers(event.addresses, now)
                 self.scheduler.wake(now)
             case events.KeysChanged():

@@ -71,7 +71,7 @@ class AskToLeave(msgspec.Struct, frozen=True):
     leave_by: float
     waiting_target: str
     reason: str = ""
-    """Why a long-running worker should leave, if not for a `waiting_target`."""
+    """Why it should leave, if not for a `waiting_target`."""
     by_signal: bool = False
     """Whether it is a long-running worker, which also gets its one signal."""
     hangs_at_start: bool = False
@@ -345,6 +345,7 @@ class AgentSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How many machines may be starting at the same time; 0: any number."""
     overflow_after_seconds: int = 0
     """0 unless the factory is in reserve."""
+    may_be_away: bool = False
     in_cloud: bool = False
     """Whether its machines run somewhere else than on its own host."""
     advertise: str = ""
@@ -424,7 +425,9 @@ class PeersChanged(msgspec.Struct, frozen=True):
     addresses: tuple[Address, ...]
     """Addresses of the configured peers. The agent also remembers factories that it has met."""
     unresolved: int = 0
-    """Configured peers of which no address is known."""
+    """Configured peers of which no address is known, and which should be there."""
+    excused: tuple[Address, ...] = ()
+    """Those of `addresses` whose hosts may be away, or were removed."""
 
 
 class KeysChanged(msgspec.Struct, frozen=True):

@@ -54,6 +54,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """What other hosts should show about this one."""
     shared: SharedSettings | None = None
     """The push, files and images that other hosts compare with theirs."""
+    same_as_push: int = 0
+    """A later push than its own that has brought other hosts the files that this one has; 0 if none has."""
     versions: Mapping[str, Version] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     """By target."""
     trials: frozenset[str] = frozenset()

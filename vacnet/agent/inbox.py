@@ -73,7 +73,9 @@ class GossipInbox(msgspec.Struct):
                 return member is not None and self.scheduler.factory_changed(member)
             case core.FactoryLive() | core.FactorySilent() | core.FactoryDeparted():
                 name, is_warning = MEMBER_NEWS[type(event)]
-                self.effects.append(Notify(name, {"factory": event.factory}, is_warning))
+                member = self.scheduler.table.factories.get(event.factory)
+                is_excused = member is not None and member.may_be_away
+                self.effects.append(Notify(name, {"factory": event.factory}, is_warning and not is_excused))
                 self.scheduler.members_changed()
                 self.scheduler.wake(now + self._routine_delay())
             case core.NameConflict():

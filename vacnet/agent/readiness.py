@@ -46,6 +46,11 @@ class Host(msgspec.Struct):
     is_isolated: bool = False
     wake_at: float = math.inf
     """When the vetoes change next if nothing else happens."""
+    returned_at: float = 0.0
+    """Start, or end of the last stall that was so long that others may have taken this host for gone."""
+
+    def __post_init__(self) -> None:
+        self.returned_at = self.listening_since
 
     def stalled(self, seconds: float, now: float) -> bool:
         """Record that the event loop was late; return whether others may have acted in the meantime.
@@ -57,6 +62,8 @@ class Host(msgspec.Struct):
             return False
         if self.contact.live or seconds >= SETTLE_SECONDS:
             self.listening_since = now
+        if seconds >= SETTLE_SECONDS:
+            self.returned_at = now
         return True
 
     def note_conflict(self, words: str, now: float) -> None:
@@ -160,6 +167,7 @@ class Host(msgspec.Struct):
         flags = Flags.VETO if self.vetoes else Flags.NONE
         flags |= Flags.ISOLATED if self.is_isolated else Flags.NONE
         flags |= Flags.TROUBLE if self.facts.trouble else Flags.NONE
+        flags |= Flags.MAY_BE_AWAY if self.settings.may_be_away else Flags.NONE
         for veto in self.vetoes:
             flags |= VETOES[veto].flag
         return flags

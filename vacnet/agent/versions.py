@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from vacnet.agent.demand_source import Situation
 from vacnet.decide import placement
 from vacnet.decide.host_order import Fitness
 from vacnet.decide.rollout import Replacement
-from vacnet.decide.versions import NO_VERSION, MissedPush, has_missed
+from vacnet.decide.versions import DELIVERY_SECONDS, NO_VERSION, MissedPush, Version, has_missed
 
 if TYPE_CHECKING:
     from vacnet.agent.capacity import Capacity, ScheduledTarget
@@ -30,21 +31,38 @@ def review_versions(
     targets: Iterable[ScheduledTarget], host: Host, members: CountedMembers, now: float
 ) -> None:
     """Note for which targets this host is behind, and which of them wait for a push that it has missed."""
-    missed = None
+    find_missed = cache(partial(missed_push, host, members))  # there may be thousands of hosts
+    awaits_delivery = _has_just_returned(host, now) and is_delivery_due(find_missed(), host, now)
     for target in targets:
         own = target.rollout
-        includes = host.facts.versions.get(target.name, NO_VERSION).includes
+        version = host.facts.versions.get(target.name)
+        includes = max((version or NO_VERSION).includes, 2 * host.facts.same_as_push)
         own.is_behind = target.space.totals.maxima.version > includes
         own.stands_by = own.is_behind and not (
             own.vacancies or any(map(own.is_outdated, target.local.unfinished()))
         )
-        target.missed_push = None
         is_waiting = own.stands_by and _jobs_wait_for_leaver(target)
         target.leaver_awaited_since = min(target.leaver_awaited_since, now) if is_waiting else math.inf
-        if own.is_behind:
-            missed = _missed_pushes(host, members) if missed is None else missed
-            if missed and _runs_elsewhere(target, includes):
-                target.missed_push = min(missed, key=lambda one: (-one.generation, one.factory))
+        is_outdated = own.is_behind and find_missed() and _runs_elsewhere(target, includes)
+        if is_outdated or (awaits_delivery and version):
+            target.missed_push = find_missed()
+        elif not (version and _is_being_read(target.missed_push, version, host)):
+            target.missed_push = None
+
+
+def is_delivery_due(missed: MissedPush | None, host: Host, now: float) -> bool:
+    """Return whether this host has just returned, and another is about to bring it a push."""
+    return missed is not None and missed.is_delivered and _has_just_returned(host, now)
+
+
+def _has_just_returned(host: Host, now: float) -> bool:
+    return now < host.returned_at + DELIVERY_SECONDS
+
+
+def _is_being_read(missed: MissedPush | None, version: Version, host: Host) -> bool:
+    """Return whether a push that was missed has arrived, but the target may still be the old one."""
+    own = host.facts.shared
+    return missed is not None and own is not None and version.push_read < missed.generation <= own.generation
 
 
 def _jobs_wait_for_leaver(target: ScheduledTarget) -> bool:
@@ -52,15 +70,18 @@ def _jobs_wait_for_leaver(target: ScheduledTarget) -> bool:
     return target.demand.waiting > 0 and sums.outdated > sums.outdated_serving
 
 
-def _missed_pushes(host: Host, members: CountedMembers) -> list[MissedPush]:
+def missed_push(host: Host, members: CountedMembers) -> MissedPush | None:
+    """Return the newest push that was addressed to this host, and whose files it lacks."""
     if (own := host.facts.shared) is None:
-        return []
+        return None
+    generation = max(own.generation, host.facts.same_as_push)
     rows = (one.member.row for one in members.by_name.values() if one.live)
-    return [
-        MissedPush(row.shared.generation, row.name)
+    missed = (
+        MissedPush(row.shared.generation, row.name, row.shared.delivers)
         for row in rows
-        if row.shared and has_missed(host.settings.factory, own.generation, row.shared)
-    ]
+        if row.shared and has_missed(host.settings.factory, generation, row.shared)
+    )
+    return min(missed, key=lambda one: (-one.generation, not one.is_delivered, one.factory), default=None)
 
 
 def _runs_elsewhere(target: ScheduledTarget, includes: int) -> bool:

@@ -15,6 +15,7 @@ from vacnet.api.rules import Decision
 from vacnet.api.space import FactoryState, MachineState, ProcessorCounts, TargetState, Trouble
 from vacnet.api.timeline import Timeline
 from vacnet.api.why import Why
+from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem, ProblemError
 
 SCHEMA = 1
@@ -476,6 +477,14 @@ class PeerState(msgspec.Struct, frozen=True, kw_only=True):
     """Contains `conflict` if two running factories have its name."""
     detail: str = ""
     """`note` without the name of the state. Empty if that is the same as `note`."""
+    may_be_away: bool = False
+    """Whether its host is often off, so that its absence is no fault."""
+    removed: bool = False
+    """Whether it was removed on another host, although this host's peers file lists it."""
+
+    @property
+    def is_away(self) -> bool:
+        return self.may_be_away and self.state != Liveness.LIVE
 
 
 class KeyState(msgspec.Struct, frozen=True, kw_only=True):

@@ -53,6 +53,7 @@ from vacnet.api.answers import (
     WakeState,
     WhyState,
 )
+from vacnet.api.deliveries import Deliveries
 from vacnet.api.output import Output, decode_output
 from vacnet.api.rollouts import RestartOrder, RestartState, SpaceRollout
 from vacnet.api.screen import Screen
@@ -188,6 +189,10 @@ class Client:
     def undrain(self, who: str = "", range_id: str = "") -> DrainState:
         """End an ordered drain."""
         return self._post("/v1/undrain", UndrainOrder(who=who, range_id=range_id), DrainState)
+
+    def deliveries(self, *, is_delivering: bool) -> Deliveries:
+        """Return the hosts that lack this host's last push; with `is_delivering`, promise to serve them."""
+        return self.ask("/v1/deliveries", b"{}" if is_delivering else None, Deliveries)
 
     def remove_factory(self, factory: str, who: str = "") -> None:
         """Remove a stopped or silent factory from the whole space."""

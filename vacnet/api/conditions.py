@@ -96,6 +96,9 @@ class TargetProblem(Problem, frozen=True, kw_only=True):
 
 START_OR_REMOVE = "start it, or run `vacnet peers remove HOST` if it is gone for good"
 """What to do about a host that was stopped and has not come back."""
+CHECK_OR_REMOVE = "run `vacnet peers check`, or `vacnet peers remove HOST` if a host is gone for good"
+SHUTTING_DOWN = "the host is shutting down"
+"""The reason of the one drain that is no condition: an orderly reboot needs nobody."""
 DISK_FREE_PERCENT_WARNING = 10
 DISK_FREE_PERCENT_CRITICAL = 5
 
@@ -321,7 +324,8 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
         Status.WARNING,
         (
             f"this host has crashed or lost power at least {count_in_words(CRASHES_MIN)} times, each within "
-            f"{duration_in_words(HOST_STABLE_SECONDS)} of the previous crash. No machines start for "
+            f"{duration_in_words(HOST_STABLE_SECONDS)} of the previous crash, while most other hosts "
+            "ran on. If a host without this warning is live, no machines start here for "
             f"{duration_in_words(CRASH_WAIT_SECONDS)}, and each further crash doubles that pause. The "
             f"warning ends after {duration_in_words(HOST_STABLE_SECONDS)} without a crash. Or the factory "
             f"itself has exited unexpectedly {count_in_words(FAILURES_MIN)} times in a row; that warning "

@@ -58,6 +58,8 @@ class HostRollout(msgspec.Struct, frozen=True, kw_only=True):
     """The id of a new machine that shows the problem."""
     awaits_jobs: bool = False
     """Whether the new version has yet to run enough jobs for a comparison with the old one."""
+    is_too_large: bool = False
+    """Whether the target's machines do not fit the host."""
 
 
 class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):

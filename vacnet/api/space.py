@@ -33,6 +33,8 @@ class FactoryFlag(enum.StrEnum):
     TROUBLE = "trouble"
 
 
+AWAY = "its host is often off (may_be_away)"
+"""The note of a factory that is away."""
 _LIVE, _SILENT, _DRAINING = Liveness.LIVE.value, Liveness.SILENT.value, FactoryFlag.DRAINING.value
 """Looking up a member of an enum is slow, and each redraw of the dashboard asks about every factory."""
 
@@ -208,6 +210,12 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     """Processors of its running and starting machines, for each target that has any. Null if unknown."""
     overflow_after_seconds: int = 0
     """How long jobs must wait before this factory takes them, or 0 if it is not in reserve."""
+    may_be_away: bool = False
+    """Whether its host is often off, so that its absence is no fault."""
+
+    @property
+    def is_away(self) -> bool:
+        return self.may_be_away and self.state != _LIVE
 
     @property
     def is_live(self) -> bool:
@@ -220,7 +228,8 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_overdue(self) -> bool:
         """Whether it has been stopped for longer than a reboot takes."""
-        return (self.heard_seconds or 0) >= DEPARTED_COUNTED_SECONDS and self.state == Liveness.DEPARTED
+        is_long = (self.heard_seconds or 0) >= DEPARTED_COUNTED_SECONDS
+        return is_long and self.state == Liveness.DEPARTED and not self.may_be_away
 
     @property
     def is_draining(self) -> bool:

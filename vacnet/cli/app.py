@@ -157,6 +157,7 @@ SECTIONS = {
             "Run the factory (vacnet's daemon) on this host. Workers keep running when it stops.",
         ),
         "peers": ("peers:app", "List, check, add and remove peers (the other hosts)."),
+        "delivery": ("delivery:app", "Let this host bring pushes to hosts that have missed them."),
         "key": ("key:app", "Create and change the secret keys of the space."),
         "files": (
             "files:files",

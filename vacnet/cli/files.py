@@ -21,6 +21,7 @@ PARTS = {
     "vacnet.service": "the systemd unit",
     "vacnet-cloud.service": "the systemd unit of a factory for an OpenStack project",
     "vacnet-shutdown.service": "the systemd unit that lets workers finish their jobs at a shutdown",
+    "vacnet-delivery@.service": "the systemd unit that `vacnet delivery allow` enables",
     "systemd": "drop-in files that keep systemd from cutting the grace period of containers short",
     "containers": "a drop-in file that keeps Podman's service available for a shutdown",
     "vacnet.toml": "example settings, with an explanation of each line",
@@ -73,6 +74,10 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
         for part, meaning in PARTS.items():
             print(f"{part}: {meaning}")
             print("".join(f"  {each}\n" for each in listed if each.startswith(f"{part}/")), end="")
+
+
+def text_of(name: str) -> str:
+    return _read(FOLDER / name)
 
 
 def _list_files(top: Path) -> dict[str, Path]:

@@ -69,7 +69,7 @@ class TargetLogs(msgspec.Struct, frozen=True, kw_only=True):
 
         space = output.client_for(self.options).space()
         live = [one.name for one in space.factories if one.is_live or one.itself]
-        if absent := [clean(one.name) for one in space.factories if one.name not in live]:
+        if absent := [clean(one.name) for one in space.factories if not (one.name in live or one.is_away)]:
             why = "stopped or not responding (see `vacnet factories`)"
             output.print_message(f"vacnet: the output of {','.join(as_ranges(absent))} is missing: {why}")
         with closing(merged(live, self._read)) as items:

@@ -277,9 +277,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     ones count too. Spare machines give up their room when any other work needs it. This option needs `queue`
     or `work_command`, and also `idle_seconds` or `proof = "job_started"`."""
     yield_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
-    """How long a machine gets to exit when its target is above its share and another target is waiting.
-    vacnet tells the machine by setting an earlier `shutdowntime`, and never kills it for this reason. With 0,
-    only long-running workers are asked to exit."""
+    """How long a machine gets to exit when its target is above its share and another target is waiting, or
+    when a `health_command` exits with 75. vacnet tells the machine by setting an earlier `shutdowntime`, and
+    never kills it for this reason. With 0, only long-running workers are asked to exit."""
     exit_codes: Annotated[Mapping[int, int], Setting(values.exit_codes(), pipe=True)] = MappingProxyType({})
     """Maps exit codes to shutdown codes, for machines that write no shutdown message. Use 390 for a worker
     that exits when its queue is empty, whether or not it has done any work."""

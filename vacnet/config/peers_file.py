@@ -15,7 +15,7 @@ still used. Edits preserve comments and order, with the help of tomlkit.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 import msgspec
 
@@ -25,12 +25,10 @@ from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
 from vacnet.config.toml import SourceFile, read_toml
 from vacnet.problems import Problem
 
-if TYPE_CHECKING:
-    from tomlkit import TOMLDocument
-
 PEERS_MAX = 4096
 """Maximum number of peers, four times the size of the largest space that the protocol is designed for."""
 
+_FEW_ARE_ENOUGH = "a few peers are enough, because factories find the others automatically"
 _INDENT = re.compile(r"\n([ \t]+)[\"'#]")
 
 
@@ -76,8 +74,8 @@ def read_peers(file: SourceFile) -> tuple[tuple[Peer, ...], tuple[FileProblem, .
             problems.append(FileProblem.at(line, f"peers[{number}]", problem, fatal=False))
     if len(entries) > PEERS_MAX:
         text = f"the list has {len(entries)} peers, but only the first {PEERS_MAX} are used"
-        remedy = "a few peers are enough, because factories find the others automatically"
-        problems.append(FileProblem("peers.too-many", text, remedy, place=place, key="peers", fatal=False))
+        too_many = Problem("peers.too-many", text, _FEW_ARE_ENOUGH)
+        problems.append(FileProblem.at(place, "peers", too_many, fatal=False))
     return tuple(peers.values()), tuple(problems)
 
 
@@ -89,30 +87,36 @@ def _address(entry: object) -> tuple[str, int] | None:
     return parse_address(entry) if isinstance(entry, str) else None
 
 
-def add_peer(text: str, peer: str) -> str:
-    """Add a peer to the file's text, on a new line, unless it is already listed.
+def add_peers(text: str, peers: Iterable[str]) -> str:
+    """Add peers to the file's text, each on a new line, unless they are already listed.
 
     Raises:
-        EditError: the peer is not a valid address.
+        EditError: a peer is not a valid address, or there would be too many.
         ValueError: the text is not valid TOML.
     """
     import tomlkit  # imported late to save memory: factories only read the file
     from tomlkit.items import Array
 
-    address, document = _parse(text, peer)
+    document = tomlkit.parse(text)
     if "peers" not in document:
         document["peers"] = tomlkit.array().multiline(multiline=True)
     array = document["peers"]
     if not isinstance(array, Array):
         raise EditError(_not_a_list(f"peers = {show_value(array)}"))
-    if any(_address(entry) == address for entry in array):
+    listed = set(map(_address, array))
+    new = {address: peer for peer in peers if (address := _checked(peer)) not in listed}
+    if not new:
         return text
+    if len(array) + len(new) > PEERS_MAX:
+        raise EditError("peers.too-many", f"the list would have more than {PEERS_MAX} peers", _FEW_ARE_ENOUGH)
     written = array.as_string()
-    if "\n" in written or not array:
-        indent = _INDENT.search(written)
-        array.add_line(peer, indent=indent[1] if indent else " " * 4)
-    else:
-        array.append(peer)
+    is_multiline = "\n" in written or not array
+    indent = _INDENT.search(written)
+    for peer in new.values():
+        if is_multiline:
+            array.add_line(peer, indent=indent[1] if indent else " " * 4)
+        else:
+            array.append(peer)
     return tomlkit.dumps(document)
 
 
@@ -126,7 +130,8 @@ def remove_peer(text: str, peer: str) -> str:
     import tomlkit
     from tomlkit.items import Array
 
-    address, document = _parse(text, peer)
+    address = _checked(peer)
+    document = tomlkit.parse(text)
     array = document.get("peers")
     if not isinstance(array, Array):
         return text
@@ -136,10 +141,7 @@ def remove_peer(text: str, peer: str) -> str:
     return tomlkit.dumps(document)
 
 
-def _parse(text: str, peer: str) -> tuple[tuple[str, int], TOMLDocument]:
-    import tomlkit
-
-    address = parse_address(peer)
-    if address is None:
+def _checked(peer: str) -> tuple[str, int]:
+    if (address := parse_address(peer)) is None:
         raise EditError("peers.invalid-address", f"{show_value(peer)} is not {ADDRESS_FORM}")
-    return address, tomlkit.parse(text)
+    return address

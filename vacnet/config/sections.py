@@ -183,6 +183,9 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     """Keeps this factory [in reserve](../operating/overflow.md). It then starts machines only for jobs that
     have waited in a queue for this long, and for which the regular factories have no room. By default, a
     factory is not in reserve."""
+    may_be_away: Annotated[bool, Setting(boolean())] = False
+    """Marks a host that is [often switched off](../operating/workstations.md). Its absence causes no warning,
+    and does not make a push fail."""
     disk_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="disk_free_min")] = GIB
     """No machines start while the disk of `state_directory` has less free space than this."""
     memory_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="memory_free_min")] = GIB // 2

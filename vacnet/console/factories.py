@@ -16,7 +16,7 @@ from vacnet.api.space import FactoryFlag, FactoryState
 from vacnet.console import model
 from vacnet.console.bars import Inks, host_bar
 from vacnet.console.host_names import common_domain, natural_key, short_name
-from vacnet.console.host_status import IN_RESERVE, LIVE, STATUSES, FactoryStatus, status_of
+from vacnet.console.host_status import AWAY, IN_RESERVE, LIVE, STATUSES, FactoryStatus, status_of
 from vacnet.console.model import STALE_SECONDS, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.needs import SIGNS, Urgency, host_troubles, host_urgencies
 from vacnet.gossip.liveness import Liveness
@@ -70,9 +70,8 @@ def factory_row(factory: FactoryState, late_seconds: float, look: HostLook) -> R
     high = known and _is_load_high(factory)
     load = f"{factory.load:.1f}{HIGH if high else ''}" if known else model.UNKNOWN
     # The overview has no room to explain how the machines of absent factories are counted.
-    note = _with_deadline(
-        "" if factory.state in {Liveness.SILENT, Liveness.DEPARTED} else _note(factory), factory
-    )
+    is_absent = factory.is_away or factory.state in {Liveness.SILENT, Liveness.DEPARTED}
+    note = _with_deadline("" if is_absent else _note(factory), factory)
     if factory.state == Liveness.UNKNOWN:
         processors = running = "?"
     else:
@@ -98,7 +97,8 @@ def factory_row(factory: FactoryState, late_seconds: float, look: HostLook) -> R
         "address": cell(model.clean(factory.address)),
         "version": cell(model.clean(factory.version)),
     }
-    return Row(cells=cells, stale=factory.state == Liveness.DEPARTED or late_seconds > STALE_SECONDS)
+    has_left = factory.is_away or factory.state == Liveness.DEPARTED
+    return Row(cells=cells, stale=has_left or late_seconds > STALE_SECONDS)
 
 
 def describe(factory: FactoryState) -> str:
@@ -178,7 +178,7 @@ def status_counts(factories: Collection[FactoryState]) -> list[Cell]:
     counts[LIVE.name] += len(factories) - len(others)
     return [
         cell(f"{counts[status.name]} {status.name}", status.tone)
-        for status in (LIVE, IN_RESERVE, *STATUSES[:-1])
+        for status in (LIVE, IN_RESERVE, AWAY, *STATUSES[:-1])
         if counts[status.name]
     ]
 

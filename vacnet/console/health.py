@@ -17,6 +17,7 @@ import msgspec
 from vacnet import quantities
 from vacnet.api.answers import Health, HealthNumbers
 from vacnet.api.conditions import (
+    CHECK_OR_REMOVE,
     CONDITION_KINDS,
     DISK_FREE_PERCENT_CRITICAL,
     DISK_FREE_PERCENT_WARNING,
@@ -147,7 +148,7 @@ def _numbers(numbers: HealthNumbers | None, thresholds: Thresholds) -> Iterator[
         if names
     )
     if status := thresholds.silent.status(absent := _absent(numbers)):
-        remedy = START_OR_REMOVE if absent == len(numbers.peers_stopped) else "run `vacnet peers check`"
+        remedy = START_OR_REMOVE if absent == len(numbers.peers_stopped) else CHECK_OR_REMOVE
         yield Finding(status, Measure.SILENT, Problem("peers.silent", ", ".join(peers), remedy))
     if status := thresholds.dropped.status(numbers.dropped_last_hour):
         yield Finding(status, Measure.DROPPED, datagrams_dropped(numbers.dropped_last_hour))

@@ -46,13 +46,17 @@ STATUSES: tuple[FactoryStatus, ...] = (
 LIVE = STATUSES[-1]
 IN_RESERVE = FactoryStatus("in reserve", Tone.PLAIN, Liveness.LIVE)
 """In place of `LIVE`, for a factory with `overflow_after_seconds`."""
-RANKS = {status.name: rank for rank, status in enumerate((*STATUSES, IN_RESERVE))}
+AWAY = FactoryStatus("away", Tone.FAINT, Liveness.DEPARTED)
+"""In place of any other, for a factory with `may_be_away` that is not live."""
+RANKS = {status.name: rank for rank, status in enumerate((*STATUSES, IN_RESERVE, AWAY))}
 
 
 def status_of(factory: FactoryState) -> FactoryStatus:
     """Return the worst status that applies to a factory."""
     if factory.is_live and not factory.flags:
         return IN_RESERVE if factory.overflow_after_seconds else LIVE
+    if factory.is_away:
+        return AWAY
     flags = {factory.state, *factory.flags}
     return next((status for status in STATUSES if status.flag in flags), LIVE)
 

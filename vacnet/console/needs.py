@@ -184,7 +184,7 @@ def _noted(state: SpaceState) -> Iterator[FactoryState]:
     """Yield the hosts whose state, flags or note say something that no trouble says."""
     troubled = {name for one in state.troubles or () for name in one.factories}
     for host in state.factories:
-        if host.note or host.flags or not host.is_live:
+        if (host.note or host.flags or not host.is_live) and not host.is_away:
             is_told = host.name in troubled and status_of(host).flag in EXPLAINED
             if not is_told:
                 yield host

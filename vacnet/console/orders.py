@@ -174,7 +174,7 @@ class GoalProgress(msgspec.Struct, frozen=True):
 def progress(state: SpaceState, goal: Goal) -> GoalProgress:
     """Return how far a space is from `idle` (no machines) or `drained` (none on draining factories)."""
     if goal == "idle":
-        factories = [factory for factory in state.factories if factory.state != Liveness.UNKNOWN]
+        factories = [one for one in state.factories if one.state != Liveness.UNKNOWN and not one.is_away]
         where = quantities.plural(len(factories), "factory")
         done = f"{clean(state.space)} is idle: {where}, no machines"
     else:

@@ -146,6 +146,8 @@ def _peer_row(peer: PeerState, late_seconds: float) -> Row:
     glyph, state, tone = STATES.get(peer.state, ("?", peer.state, Tone.WARN))
     if peer.state in {Liveness.LIVE, Liveness.UNKNOWN} and FactoryFlag.CONFLICT in peer.flags:
         glyph, state, tone = NAME_CONFLICT
+    elif peer.removed or peer.is_away:
+        glyph, state, tone = model.SILENT, "removed" if peer.removed else "away", Tone.FAINT
     heard = None if peer.heard_seconds is None else peer.heard_seconds + late_seconds
     note = peer.detail or peer.note
     missing = f"waiting for {plural(peer.rows_missing, 'change')} from this peer" if peer.rows_missing else ""
@@ -195,6 +197,10 @@ LIKELY_CAUSES = (
             "`vacnet key new --role observe`, and add it"
         ),
     ),
+    (
+        "the peer responds from another address",
+        "upgrade vacnet: before 0.44, a host responds from its first address, which NAT or a firewall drops",
+    ),
     ("the peer excludes this factory", "check space.exclude in `vacnet config show`"),
 )
 """Causes to check on the peer's host, the most likely first. They cannot be told apart from this host."""
@@ -217,6 +223,8 @@ class CheckedPeer(msgspec.Struct, frozen=True, kw_only=True):
     """True if the peer sent nothing back, so that the reason can only be found on its host."""
     problem: Problem | None = None
     """`words` as separate fields."""
+    away: bool = False
+    """True if it does not respond, but its host is often off. It then does not fail the check."""
 
 
 class PeerCheck(msgspec.Struct, frozen=True, kw_only=True):
@@ -230,7 +238,7 @@ class PeerCheck(msgspec.Struct, frozen=True, kw_only=True):
 def check_view(checked: PeerCheck) -> View:
     """Return the view of peers that were asked, and the likely causes if one sent nothing back."""
     tables = [Table(columns=CHECK_COLUMNS, rows=tuple(map(_check_row, checked.peers)))]
-    if any(peer.mute for peer in checked.peers):
+    if any(peer.mute and not peer.away for peer in checked.peers):
         rows = tuple(
             Row(cells={"cause": cell(cause), "remedy": cell(remedy)}) for cause, remedy in LIKELY_CAUSES
         )
@@ -240,9 +248,10 @@ def check_view(checked: PeerCheck) -> View:
 
 def _check_row(peer: CheckedPeer) -> Row:
     glyph, tone = (model.LIVE, Tone.GOOD) if peer.answers else (model.SILENT, Tone.BAD)
+    answers = model.with_sign(glyph, tone, "yes" if peer.answers else "no")
     cells = {
         "name": cell(model.clean(peer.name), Tone.STRONG),
-        "answers": model.with_sign(glyph, tone, "yes" if peer.answers else "no"),
+        "answers": model.with_sign(glyph, Tone.FAINT, "away") if peer.away else answers,
         "round": cell(model.milliseconds(peer.round_trip_seconds)),
         "address": cell(model.clean(peer.address)),
         "factory": cell(model.clean(peer.factory)),

@@ -31,7 +31,7 @@ def _left_out(state: RestartState | SpaceRollout) -> Iterator[str]:
     if state.absent:
         then = "a host catches up when it is back"
         if isinstance(state, SpaceRollout):
-            then = "if a host has missed a push, push again when it is back"
+            then = "unless a host delivers pushes, push again when it is back"
         yield f"not reached: {_hosts(state.absent)}; {then}"
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from vacnet.api.answers import SpaceState
-from vacnet.api.conditions import START_OR_REMOVE, Measure, SpaceCondition
+from vacnet.api.conditions import CHECK_OR_REMOVE, START_OR_REMOVE, Measure, SpaceCondition
 from vacnet.api.processors import processors_of
 from vacnet.api.space import Trouble
 from vacnet.api.status import Status
@@ -37,12 +37,15 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
     waiting = sum(one.waiting or 0 for one in state.targets)
     troubled = {name for one in findings if one.status for name in one.factories}
     reserve = f"{counts.reserve} more in reserve, " if counts.reserve else ""
+    away = sum(one.is_away for one in state.factories)
     return Assessment(
         status=findings[0].status if findings else Status.OK,
         findings=findings,
         summary=(
-            f"{state.space}: {live} of {plural(len(state.factories), 'host')} live, {counts.in_use} of "
-            f"{plural(counts.total, 'processor')} in use, {reserve}{plural(waiting, 'job')} waiting"
+            f"{state.space}: {live} of {plural(len(state.factories), 'host')} live, "
+            + (f"{away} away, " if away else "")
+            + f"{counts.in_use} of {plural(counts.total, 'processor')} in use, "
+            f"{reserve}{plural(waiting, 'job')} waiting"
         ),
         performance=(
             f"hosts_live={live};;;0;{len(state.factories)} hosts_in_trouble={len(troubled)};;;0 "
@@ -62,19 +65,21 @@ def _finding(trouble: Trouble, now: float, domain: str, thresholds: Thresholds) 
 
 def _absent(state: SpaceState, domain: str, thresholds: Thresholds) -> Iterator[Finding]:
     """Yield the factories that cannot report anything: silent ones, and those that were stopped."""
-    silent = tuple(one.name for one in state.factories if one.is_silent or one.state == Liveness.UNKNOWN)
-    overdue = tuple(one.name for one in state.factories if one.is_overdue)
+    expected = [one for one in state.factories if not one.may_be_away]
+    silent = tuple(one.name for one in expected if one.is_silent or one.state == Liveness.UNKNOWN)
+    overdue = tuple(one.name for one in expected if one.is_overdue)
     status = thresholds.silent.status(len(silent) + len(overdue))
     if status and silent:
-        problem = Problem("peers.silent", f"{_hosts(silent, domain)} unreachable", "run `vacnet peers check`")
+        problem = Problem("peers.silent", f"{_hosts(silent, domain)} unreachable", CHECK_OR_REMOVE)
         yield Finding(status, Measure.SILENT, problem, silent)
     if status and overdue:
         problem = Problem("peers.not-back", "its factory was stopped and has not come back", START_OR_REMOVE)
         yield Finding(status, Measure.SILENT, problem.about(_hosts(overdue, domain)), overdue)
-    departed = (one for one in state.factories if one.state == Liveness.DEPARTED)
+    departed = (one for one in expected if one.state == Liveness.DEPARTED)
     if stopped := tuple(one.name for one in departed if not one.is_overdue):
-        problem = Problem("peers.stopped", "its factory was stopped", "run `systemctl start vacnet` there")
-        status = thresholds.severities.get(SpaceCondition.STOPPED, Status.WARNING)
+        remedy = "unless the host is rebooting, run `systemctl start vacnet` there"
+        problem = Problem("peers.stopped", "its factory was stopped", remedy)
+        status = thresholds.severities.get(SpaceCondition.STOPPED, Status.OK)
         yield Finding(status, SpaceCondition.STOPPED, problem.about(_hosts(stopped, domain)), stopped)
 
 

@@ -17,6 +17,8 @@ from vacnet.gossip.rows import SharedSettings
 from vacnet.gossip.security import factory_id
 
 MARK_BYTES = 2
+DELIVERY_SECONDS = 120.0
+"""How long a host that has returned waits for the delivery of a push, before it warns."""
 
 
 class Version(msgspec.Struct, frozen=True):
@@ -25,6 +27,8 @@ class Version(msgspec.Struct, frozen=True):
     number: int = 0
     includes: int = 0
     """The highest version that it is up to date with, since later pushes may have left it as it was."""
+    push_read: int = 0
+    """The last push of which the factory has certainly read all files."""
 
 
 NO_VERSION = Version()
@@ -32,12 +36,12 @@ NO_VERSION = Version()
 
 def pushed(changed_in: int, generation: int) -> Version:
     """Return the version on a host that has push `generation`, if push `changed_in` last changed it."""
-    return Version(2 * changed_in, 2 * generation)
+    return Version(2 * changed_in, 2 * generation, generation)
 
 
 def edited(generation: int) -> Version:
     """Return the version after an edit on a host that has push `generation`."""
-    return Version(2 * generation + 1, 2 * generation + 1)
+    return Version(2 * generation + 1, 2 * generation + 1, generation)
 
 
 class MissedPush(msgspec.Struct, frozen=True):
@@ -45,6 +49,8 @@ class MissedPush(msgspec.Struct, frozen=True):
 
     generation: int
     factory: str
+    is_delivered: bool = False
+    """Whether that host delivers it."""
 
 
 def marks_of(factories: Iterable[str]) -> bytes:

@@ -28,12 +28,12 @@ import msgspec
 
 from vacnet.agent.events import KeysChanged
 from vacnet.config.file_problems import FileProblem, Place
-from vacnet.config.peers_file import Peer
 from vacnet.config.site import Settings
 from vacnet.drivers.process import system_calls
 from vacnet.factory import logs
 from vacnet.factory.factory import Factory, OnStep
 from vacnet.factory.host import boot_id, boot_seconds, tick
+from vacnet.factory.peers import usable_peers
 from vacnet.factory.settings_events import SettingsEvents
 from vacnet.factory.shutdown import end_running_factory, is_host_shutting_down
 from vacnet.factory.systemd import is_service, notify_reloading, notify_systemd, take_variables
@@ -172,12 +172,6 @@ def usable_keys(settings: Settings) -> tuple[KeysChanged | None, tuple[FileProbl
     return KeysChanged(tuple(key.entry for key in keys)), problems
 
 
-def usable_peers(settings: Settings) -> tuple[tuple[Peer, ...] | None, tuple[FileProblem, ...]]:
-    """Return the peers of the peers file, or None if the file is unusable, and its problems."""
-    peers, problems = files.load_peers(settings)
-    return None if any(problem.fatal for problem in problems) else peers, problems
-
-
 # --- edits of files -------------------------------------------------------------------------------------
 
 POLL_SECONDS = 2.0
@@ -302,13 +296,10 @@ async def _run(factory: Factory, places: Places, opened: OpenedRecord, *, at_shu
     def read_keys() -> None:
         factory.use_keys(*usable_keys(factory.settings))
 
-    def read_peers() -> None:
-        factory.use_peers(*usable_peers(factory.settings))
-
     async def start() -> None:
         await factory.start(places.config.absolute())
         read_keys()
-        read_peers()
+        factory.read_peers()
         await factory.serve()
         _spare_the_garbage_collector()
 
@@ -318,7 +309,7 @@ async def _run(factory: Factory, places: Places, opened: OpenedRecord, *, at_shu
                 files.refuse_emptied(read_whole(places, settings_watch), factory.settings)
             ),
             Watch(lambda: [Path(factory.settings.space.key_file)]): read_keys,
-            Watch(lambda: [Path(factory.settings.space.peers_file)]): read_peers,
+            Watch(lambda: [Path(factory.settings.space.peers_file)]): factory.read_peers,
         }
     )
     loop = asyncio.get_running_loop()

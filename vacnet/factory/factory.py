@@ -27,14 +27,15 @@ from vacnet.agent.events import (
     KeysChanged,
     MachineStarted,
     Notify,
+    RemovalOrdered,
     SettingsChanged,
     Stopping,
 )
 from vacnet.api.conditions import Topic
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.peers_file import Peer
 from vacnet.config.show import until_restart
 from vacnet.config.site import Settings
+from vacnet.factory.absences import Absences
 from vacnet.factory.accounting_export import AccountingExport
 from vacnet.factory.control import orders
 from vacnet.factory.control.answers import FactoryAnswers
@@ -54,11 +55,12 @@ from vacnet.factory.health.target_files import watch_target_files
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity
 from vacnet.factory.journal import Journal
+from vacnet.factory.last_push import LastPush
 from vacnet.factory.logs import log_event
 from vacnet.factory.metrics_server import MetricsServer
 from vacnet.factory.past.recorder import Recorder
 from vacnet.factory.past.snapshots import Snapshots
-from vacnet.factory.peers import OwnAddresses, Resolver
+from vacnet.factory.peers import OwnAddresses, Resolver, usable_peers
 from vacnet.factory.queries.own_accounting import OwnAccounting
 from vacnet.factory.queries.remote import CONFIG, SOCKET, QueryResponder, RemoteFactories
 from vacnet.factory.queries.space_troubles import SpaceTroubles
@@ -158,6 +160,7 @@ class Factory:
             record, lambda: self.settings, partial(self._warnings.replace, Topic.ACCOUNTING)
         )
         self._remote = RemoteFactories(lambda: self._agent.gossip, self._endpoint.send)
+        self._absences = self._make_absences()
         counted = self._queues.failure_counts, self._log.counts
         self._counts = Counts(record, RecordCounts(record.counts), self._endpoint, self._warnings, *counted)
         self._use_settings_problems(problems)
@@ -215,6 +218,16 @@ class Factory:
         )
         self._rollouts = new_rollouts(self._images, lambda: self._agent, self._warnings, self._host)
 
+    def _make_absences(self) -> Absences:
+        return Absences(
+            table=lambda: self._agent.gossip.table,
+            resolver=self._resolver,
+            own_addresses=OwnAddresses(self._endpoint.addresses()),
+            record=self._record,
+            remote=self._remote,
+            remove=self._remove_unlisted,
+        )
+
     def _make_orders(self) -> orders.AdminOrders:
         return orders.AdminOrders(
             record=self._record,
@@ -225,6 +238,7 @@ class Factory:
             agent=lambda: self._agent,
             tell_agent=self._tell_agent,
             changed=self._apply_orders,
+            read_peers=self.read_peers,
             downtimes=self._downtimes,
         )
 
@@ -235,6 +249,7 @@ class Factory:
         self._host.measure()
         await self._crashes.begin(boot_id(), boot_seconds())
         await self._orders.load()
+        await self._absences.load()
         await self._rollouts.load(config)
         machines = await self._manager.adopt()
         self._downtimes.set_settings(self.settings.downtime)
@@ -256,7 +271,10 @@ class Factory:
         self._conditions = ConditionWatch(
             self._agent, self._warnings, self._record, state, report, self.notify
         )
-        self._drift = DriftWatch(config, self._agent, self._images, self._host, self._remote, self._warnings)
+        last_push = LastPush(config, self._agent)
+        self._drift = DriftWatch(
+            last_push, self._agent, self._images, self._host, self._remote, self._warnings
+        )
         responder = self._responder(config)
         self._loop = EventLoop(
             ObservedAgent(self._agent, self._counts.decisions.observe),
@@ -308,6 +326,8 @@ class Factory:
             manager=self._manager,
             record=self._record,
             resolver=self._resolver,
+            absences=self._absences,
+            last_push=self._drift.last_push,
             warnings=self._warnings,
             targets=self._targets,
             own_addresses=OwnAddresses(self._endpoint.addresses()),
@@ -340,9 +360,10 @@ class Factory:
             self._queues.run(),
             self._reports.run(),
             self._resolver.run(),
+            self._absences.run(),
             watch_losses(self._endpoint, self.notify, self._warnings),
             self._accounting.run(),
-            self._crashes.run(),
+            self._crashes.run(self._agent),
             Journal(self._record, lambda: self.settings, self._manager.is_finished, self._warnings).run(),
             WorkWatch(
                 lambda: self._agent, self._manager.live, self._record, self._warnings, self._host.set_trouble
@@ -417,6 +438,7 @@ class Factory:
             warnings=self._all_warnings,
             conditions=self._conditions.check,
             contents=self._drift.document,
+            absences=self._absences.document,
             rollouts=self._rollouts.report,
             paths={CONFIG: str(config), SOCKET: self.settings.control.socket},
             counters=self._counters,
@@ -436,11 +458,18 @@ class Factory:
             self._restrictions.keys = ""
         self._apply_orders()
 
-    def use_peers(self, peers: Iterable[Peer] | None, problems: Iterable[Problem]) -> None:
-        """Use the peers of the peers file. None means that it is unreadable; the previous peers are kept."""
+    def read_peers(self) -> None:
+        """Use the peers of the peers file. If it is unreadable, the previous peers are kept."""
+        peers, problems = usable_peers(self.settings)
         self._warnings.replace(Topic.PEERS, problems)
         if peers is not None:
+            before = self._resolver.peers()
             self._resolver.use(peers)
+            self._absences.follow_list(before, has_errors=bool(problems))
+
+    def _remove_unlisted(self, factory: str) -> None:
+        self._feed(RemovalOrdered(factory))
+        self.notify(Notify("factory.removed", {"factory": factory, "who": "an edit of the peers file"}))
 
     # --- what is in force -------------------------------------------------------------------------------
 

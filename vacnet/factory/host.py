@@ -148,6 +148,10 @@ class HostMonitor:
         """Set what other hosts compare with their own settings."""
         self._update(shared=shared)
 
+    def set_same_as_push(self, generation: int) -> None:
+        """Set the later push whose files this host already has."""
+        self._update(same_as_push=generation)
+
     def set_versions(self, versions: Mapping[str, Version]) -> None:
         """Set the version of each target."""
         self._update(versions=MappingProxyType(versions))

@@ -101,7 +101,10 @@ def _machines(scrape: Scrape) -> Samples:
 
 
 def _factories(scrape: Scrape) -> Samples:
-    states = [Liveness.SILENT if one.is_overdue else one.state for one in scrape.space.factories]
+    states = [
+        Liveness.DEPARTED if one.is_away else Liveness.SILENT if one.is_overdue else one.state
+        for one in scrape.space.factories
+    ]
     return [((state,), states.count(state)) for state in FACTORY_STATES]
 
 
@@ -160,6 +163,7 @@ METRICS: tuple[MetricSpec, ...] = (
         "vacnet_processors", "Processors that this factory's machines may use.", "itself.processors_total"
     ),
     _attribute_metric("vacnet_processors_free", "This factory's free processors.", "itself.processors_free"),
+    _attribute_metric("vacnet_may_be_away", "1 if this host is often off, else 0.", "itself.may_be_away"),
     _attribute_metric(
         "vacnet_overflow_after_seconds",
         "Seconds that jobs must wait before this reserve factory takes them, or 0 if it is not in reserve.",
@@ -256,7 +260,8 @@ METRICS: tuple[MetricSpec, ...] = (
     # --- the space as this factory sees it
     MetricSpec(
         "vacnet_space_factories",
-        "Factories in the space, by state. A factory counts as silent ten minutes after it was stopped.",
+        "Factories in the space, by state. A factory counts as silent ten minutes after it was stopped. "
+        "A host with `may_be_away` counts as departed whenever it is absent.",
         _factories,
         ("state",),
     ),

@@ -8,6 +8,7 @@ addresses stay in use, so a space keeps working while DNS is broken.
 from __future__ import annotations
 
 import asyncio
+import enum
 import ipaddress
 import queue
 import socket
@@ -21,14 +22,17 @@ import psutil
 
 from vacnet.agent.events import PeersChanged
 from vacnet.api.answers import KeyState, PeerState
-from vacnet.api.space import FactoryFlag, FactoryState
+from vacnet.api.space import AWAY, FactoryFlag, FactoryState
+from vacnet.config.file_problems import FileProblem
 from vacnet.config.peers_file import Peer
+from vacnet.config.site import Settings
 from vacnet.config.text import format_address, is_loopback, parse_address, resolver_problem
 from vacnet.factory.host import boot_seconds
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address
 from vacnet.gossip.security import KeyRing
 from vacnet.gossip.table import Member, Table
+from vacnet.host.settings import load_peers
 from vacnet.problems import Problem
 
 OWN_ADDRESSES_SECONDS = 60.0
@@ -41,6 +45,25 @@ ADDRESSES_MAX = 4
 """Addresses kept per host name: IPv4 and IPv6 on two networks. A name with more is a round robin."""
 
 NEVER_HEARD = Problem("peer.never-heard", "never heard from", "run `vacnet peers check`")
+
+
+class Excuse(enum.StrEnum):
+    """Why a peer need not answer."""
+
+    AWAY = "away"
+    REMOVED = "removed"
+
+
+NOTES = {
+    Excuse.AWAY: AWAY,
+    Excuse.REMOVED: "it was removed on another host, and is ignored unless its factory runs again",
+}
+
+
+def usable_peers(settings: Settings) -> tuple[tuple[Peer, ...] | None, tuple[FileProblem, ...]]:
+    """Return the peers of the peers file, or None if the file is unusable, and its problems."""
+    peers, problems = load_peers(settings)
+    return None if any(problem.fatal for problem in problems) else peers, problems
 
 
 class OwnAddresses:
@@ -74,6 +97,7 @@ class ResolvedPeer(msgspec.Struct, frozen=True):
     peer: Peer
     addresses: tuple[Address, ...]
     problem: Problem | None = None
+    excuse: Excuse | None = None
 
 
 def look_up(host: str, port: int) -> list[Address]:
@@ -104,6 +128,7 @@ class Resolver:
         self._peers: tuple[Peer, ...] = ()
         self._addresses: dict[Peer, tuple[Address, ...]] = {}
         self._problems: dict[Peer, Problem | None] = {}
+        self._excuses: Mapping[Peer, Excuse] = {}
         self._pending: set[Peer] = set()
         self._reported: PeersChanged | None = None
 
@@ -113,6 +138,16 @@ class Resolver:
         self._addresses = {peer: self._addresses.get(peer) or _literal(peer) for peer in self._peers}
         self._report()
         self.refresh()
+
+    @property
+    def has_looked_up_all(self) -> bool:
+        return all(addresses or peer in self._problems for peer, addresses in self._addresses.items())
+
+    def excuse(self, excuses: Mapping[Peer, Excuse]) -> None:
+        """Set the peers that need not answer. They are still greeted, because they may return."""
+        if excuses != self._excuses:
+            self._excuses = excuses
+            self._report()
 
     def advertised(self, address: str) -> str:
         """Return our advertised address with its host name resolved, or an empty string until it is known."""
@@ -157,7 +192,10 @@ class Resolver:
 
     def peers(self) -> tuple[ResolvedPeer, ...]:
         """Return all configured peers with their addresses and the errors of their lookups."""
-        return tuple(ResolvedPeer(p, self._addresses[p], self._problems.get(p)) for p in self._peers)
+        return tuple(
+            ResolvedPeer(peer, self._addresses[peer], self._problems.get(peer), self._excuses.get(peer))
+            for peer in self._peers
+        )
 
     def _resolve(self, waiting: queue.SimpleQueue[Peer], loop: asyncio.AbstractEventLoop) -> None:
         with suppress(queue.Empty, RuntimeError):  # the loop may have ended meanwhile
@@ -183,7 +221,9 @@ class Resolver:
             self._moved()
 
     def _report(self) -> None:
-        now = PeersChanged(self.addresses(), sum(not known for known in self._addresses.values()))
+        unresolved = sum(not known and peer not in self._excuses for peer, known in self._addresses.items())
+        excused = (address for peer in self._excuses for address in self._addresses.get(peer, ()))
+        now = PeersChanged(self.addresses(), unresolved, tuple(excused))
         if now != self._reported:
             self._reported = now
             self._changed(now)
@@ -206,6 +246,10 @@ class KnownPeer(msgspec.Struct, frozen=True):
 
     resolved: ResolvedPeer
     factory: FactoryState | None
+
+    @property
+    def is_removed(self) -> bool:
+        return self.factory is None and self.resolved.excuse is Excuse.REMOVED
 
 
 def pair(
@@ -250,14 +294,17 @@ def unheard(
         notes: by address, why no factory is heard there.
         conflicts: the addresses of factories that have the same name as another one.
     """
-    return tuple(_unheard_state(peer.resolved, notes, conflicts) for peer in known if peer.factory is None)
+    expected = (peer for peer in known if peer.factory is None and not peer.is_removed)
+    return tuple(_unheard_state(peer.resolved, notes, conflicts) for peer in expected)
 
 
 def _unheard_state(
     resolved: ResolvedPeer, notes: Mapping[Address, Problem], conflicts: Collection[Address]
 ) -> FactoryState:
     addresses = resolved.addresses
-    why = resolved.problem or next((notes[one] for one in addresses if one in notes), NEVER_HEARD)
+    noted = next((notes[one] for one in addresses if one in notes), None)
+    usual = NOTES[resolved.excuse] if resolved.excuse else NEVER_HEARD
+    why = (None if resolved.excuse else resolved.problem) or noted or usual
     return FactoryState(
         name=resolved.peer.name_as_written,
         state=Liveness.UNKNOWN,
@@ -265,6 +312,7 @@ def _unheard_state(
         flags=(FactoryFlag.CONFLICT,) if any(address in conflicts for address in addresses) else (),
         note=str(why),
         detail=NEVER_HEARD.remedy if why is NEVER_HEARD else "",
+        may_be_away=resolved.excuse is Excuse.AWAY,
     )
 
 
@@ -296,7 +344,8 @@ def peer_states(
     for peer in known:
         factory = peer.factory or _unheard_state(peer.resolved, notes, conflicts)
         name = peer.resolved.peer.name_as_written
-        configured.append(_peer_state(factory, name, members if peer.factory else {}, configured=True))
+        state = _peer_state(factory, name, members if peer.factory else {}, configured=True)
+        configured.append(msgspec.structs.replace(state, removed=peer.is_removed))
     discovered = (factory for factory in factories if not factory.itself and factory.name not in listed)
     return (
         *configured,
@@ -325,4 +374,5 @@ def _peer_state(
         round_trip_seconds=round_trip,
         delay_seconds=None if round_trip is None else round_trip / 2,
         rows_missing=max(0, member.latest - member.version) if member else 0,
+        may_be_away=factory.may_be_away,
     )

@@ -55,6 +55,7 @@ def for_agent(
         disk_free_bytes_min=factory.disk_free_bytes_min,
         processors_per_superslot=factory.processors_per_superslot,
         overflow_after_seconds=factory.overflow_after_seconds,
+        may_be_away=factory.may_be_away,
         in_cloud=settings.in_cloud,
         advertise=advertised(space.advertise),
         exclude=frozenset(space.exclude),

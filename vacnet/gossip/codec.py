@@ -356,7 +356,9 @@ def _conditions_from_wire(conditions: Iterable[WireCondition], now: float) -> tu
 def _shared_to_wire(shared: SharedSettings) -> WireShared:
     digests = shared.push[:8], shared.scope[:4], shared.contents[:8]
     awaited = shared.awaited[: 2 * constants.AWAITED_MAX]
-    return WireShared(clamp(shared.generation), *digests, shared.is_for_all, awaited)
+    return WireShared(
+        clamp(shared.generation), *digests, shared.is_for_all, awaited, shared.files[:8], shared.delivers
+    )
 
 
 def factory_to_wire(row: FactoryRow, version: int, departed_at: float | None, now: float) -> WireFactory:

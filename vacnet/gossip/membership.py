@@ -38,7 +38,7 @@ from vacnet.gossip.messages import Address, Announce, Origin
 from vacnet.gossip.packed import Evidence, unpack
 from vacnet.gossip.rows import FactoryRow, Flags
 from vacnet.gossip.security import Header, Reject
-from vacnet.gossip.table import Link, Member
+from vacnet.gossip.table import REMOVAL_BACKDATED_SECONDS, Link, Member
 
 LIVENESS_EVENTS: dict[Liveness, type[FactoryLive | FactorySilent | FactoryDeparted]] = {
     Liveness.LIVE: FactoryLive,
@@ -185,7 +185,7 @@ class Membership:
         if member.epoch >= constants.EPOCH_MAX:
             return
         row = FactoryRow(name=name, instance=REMOVED_INSTANCE, flags=Flags.REMOVED)
-        wire = codec.factory_to_wire(row, 1, now - constants.DEPARTED_COUNTED_SECONDS - 1, now)
+        wire = codec.factory_to_wire(row, 1, now - REMOVAL_BACKDATED_SECONDS, now)
         self._begin_incarnation(member, member.epoch + 1)
         self.apply(member, Announce(0, 1, 1, urgent=False, factory=wire, rows=[]))
 
@@ -263,7 +263,9 @@ class MetMembers:
         self._met: dict[str, MetMember] = {}
         self._is_saved = True
         self.unresolved = 0
-        """Configured peers of which no address is known."""
+        """Configured peers of which no address is known, and which should be there."""
+        self.excused: Collection[Address] = ()
+        """The addresses of configured peers that need not answer."""
 
     def restore(self, members: Iterable[MetMember]) -> None:
         """Greet the factories that were known before this start."""
@@ -310,9 +312,10 @@ class MetMembers:
         for member in departed:
             if now >= (member.departed_at or 0.0) + constants.DEPARTED_COUNTED_SECONDS:
                 self._forget(member.name)
-        vacated = {address for member in departed for address in _addresses(member)}
+        excused = [member for member in others if member.departed_at is not None or member.may_be_away]
+        vacated = {address for member in excused for address in _addresses(member)}.union(self.excused)
         met = {*self._met, *(member.name for member in others)} - {member.name for member in departed}
-        is_silent = len(departed) < len(others) or not vacated.issuperset(self._core.seeds.unanswered_peers())
+        is_silent = len(excused) < len(others) or not vacated.issuperset(self._core.seeds.unanswered_peers())
         return PeerContact(0, synced_at, is_silent or self.unresolved > 0, frozenset(met))
 
 

@@ -81,6 +81,8 @@ class Topic(enum.IntEnum):
     """A document: keyed digests of the files and the image of each target."""
     ROLLOUTS = 9
     """A document: how far the factory is with replacing outdated machines."""
+    ABSENCES = 10
+    """A document: the hosts that may be away, and those that were removed."""
 
 
 class Announce(Struct, array_like=True, frozen=True):

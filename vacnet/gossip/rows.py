@@ -165,6 +165,8 @@ class Flags(enum.IntFlag):
     """Machines are stuck, the record cannot be written, or the host keeps crashing."""
     REMOVED = 128
     """An admin has removed it. This is the only row that another factory writes."""
+    MAY_BE_AWAY = 256
+    """Its host is often off, so its absence is no fault."""
 
 
 class RowCondition(msgspec.Struct, frozen=True):
@@ -194,6 +196,10 @@ class SharedSettings(msgspec.Struct, frozen=True):
     """Whether that push was addressed to all hosts."""
     awaited: bytes = b""
     """Stands for the hosts that the push names, and that do not have it yet."""
+    files: bytes = b""
+    """A keyed digest of the files that the push has brought; empty if it is not known."""
+    delivers: bool = False
+    """Whether its host delivers that push to those that have missed it."""
 
 
 class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):

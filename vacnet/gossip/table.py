@@ -25,6 +25,9 @@ from vacnet.gossip.rows import FactoryRow, Flags, TargetRow
 from vacnet.gossip.security import ReplayWindow, factory_id
 from vacnet.gossip.wire_rows import WireTarget
 
+REMOVAL_BACKDATED_SECONDS = constants.DEPARTED_COUNTED_SECONDS + 1
+"""A factory that is removed counts as having left so much earlier, so that its machines no longer count."""
+
 
 class Link:
     """A factory that has validated its address: datagrams are accepted from it and sent to it.
@@ -215,6 +218,15 @@ class Member(msgspec.Struct, eq=False):
     def is_removed(self) -> bool:
         """Whether an admin has removed it, and it has not started since."""
         return self.departed_at is not None and Flags.REMOVED in self.row.flags
+
+    @property
+    def removed_at(self) -> float | None:
+        """When an admin removed it; None unless it `is_removed`."""
+        return (self.departed_at or 0.0) + REMOVAL_BACKDATED_SECONDS if self.is_removed else None
+
+    @property
+    def may_be_away(self) -> bool:
+        return Flags.MAY_BE_AWAY in self.row.flags
 
     def note_conflict(self, address: Address, now: float) -> None:
         """Remember that another incarnation of this name has validated its address."""

@@ -242,6 +242,8 @@ class WireShared(Struct, array_like=True, frozen=True):
     contents: Annotated[bytes, Meta(max_length=8)]
     is_for_all: bool = False
     awaited: Annotated[bytes, Meta(max_length=2 * constants.AWAITED_MAX)] = b""
+    files: Annotated[bytes, Meta(max_length=8)] = b""
+    delivers: bool = False
 
 
 class WireFactory(Struct, array_like=True, frozen=True):

@@ -15,6 +15,8 @@ import msgspec
 PUSH_DIRECTORY = ".push"
 CURRENT = f"{PUSH_DIRECTORY}/current"
 RECORD = "push.json"
+HISTORY = f"{PUSH_DIRECTORY}/history.json"
+CONTENTS = f"{PUSH_DIRECTORY}/contents"
 RECORD_BYTES_MAX = 1 << 20
 
 UnixTime = Annotated[float, msgspec.Meta(ge=0, lt=2**35)]

@@ -45,6 +45,9 @@ class Host(msgspec.Struct, frozen=True, kw_only=True):
     is_trusted: bool = False
     is_named: bool = False
     """Whether the command is only for the hosts on its command line."""
+    may_be_away: bool = False
+    is_removed: bool = False
+    """Whether it was removed on another host. It is served only if it is named."""
     excluded_as: str = ""
     """The name in `exclude` that its host has, although the factory calls itself something else."""
 
@@ -90,7 +93,7 @@ def choose_hosts(site: Site, answer: Peers | None, names: Sequence[str]) -> Site
     known = _known_hosts(site, answer.peers if answer else ())
     site = replace(site, shut_out=tuple(one.name for one in known if one.name.lower() in site.excluded))
     known = [one for one in known if one.name not in site.shut_out]
-    chosen = [(one, "") for one in known]
+    chosen = [(one, "") for one in known if not one.is_removed]
     if names:
         named = [(_named(name, known, site), name) for name in expand(names)]
         chosen = list({host.name: (host, name) for host, name in named if host}.values())
@@ -129,6 +132,8 @@ def _known_hosts(site: Site, states: Sequence[PeerState]) -> list[Host]:
         host = replace(
             _member(state) if state and state.factory else Host(name=peer.name_as_written), peer=peer
         )
+        if state:
+            host = replace(host, may_be_away=state.may_be_away, is_removed=state.removed)
         hosts.setdefault(host.name, host)
     for state in members.values():
         hosts.setdefault(clean(state.factory), _member(state))
@@ -150,6 +155,7 @@ def _member(state: PeerState) -> Host:
         factory=state.factory,
         version=state.version,
         address=address,
+        may_be_away=state.may_be_away,
     )
 
 

@@ -82,7 +82,10 @@ def missed_push(mine: SharedSettings, others: Iterable[Member]) -> Difference | 
 
 
 def how_to_catch_up(factory: str, push: MissedPush) -> str:
-    return f"run `vacnet config push {factory}` on {push.factory}"
+    remedy = f"run `vacnet config push {factory}` on {push.factory}"
+    if push.is_delivered:
+        return f"unless it is delivered, {remedy}, or `vacnet delivery check` there to see why it is not"
+    return remedy
 
 
 def holds_back(factory: str, push: MissedPush, targets: Sequence[str]) -> Problem:

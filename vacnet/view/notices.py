@@ -22,11 +22,6 @@ from vacnet.quantities import duration
 
 OTHER_VERSION = "gossip.other-version"
 """The event for a factory that has no protocol version in common with this one."""
-REMOVED = Problem(
-    "peer.removed",
-    "it was removed, but this host's peers file lists it",
-    "run `vacnet peers remove HOST` here",
-)
 
 # --- wrong keys -------------------------------------------------------------------------------------------
 
@@ -59,8 +54,7 @@ def _wrong_key(sender: UnknownKeySender, *, brief: bool) -> Problem:
 def why_unheard(gossip: Gossip, now: float, *, brief: bool = False) -> dict[Address, Problem]:
     """Return for each address why no peer is heard from there, if that is known."""
     wrong_keys = {one.address: _wrong_key(one, brief=brief) for one in gossip.unknown_key_senders(now)}
-    removed = {one.address: REMOVED for one in gossip.table.others() if one.is_removed and one.address}
-    return removed | dict(_other_conflicts(gossip.table, now)) | wrong_keys | _own_conflict(gossip, now)
+    return dict(_other_conflicts(gossip.table, now)) | wrong_keys | _own_conflict(gossip, now)
 
 
 # --- name conflicts: two running factories have the same name ---------------------------------------------

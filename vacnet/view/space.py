@@ -29,6 +29,7 @@ from vacnet.api.conditions import START_OR_REMOVE, Topic
 from vacnet.api.processors import count_processors
 from vacnet.api.shortage import Shortage
 from vacnet.api.space import (
+    AWAY,
     FactoryFlag,
     FactoryState,
     MachineState,
@@ -171,6 +172,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
                 if (processors := target.processors_running + target.processors_starting)
             },
             overflow_after_seconds=row.overflow_after_seconds,
+            may_be_away=member.may_be_away,
         )
 
     def _note(self, member: Member, *, differ: bool) -> str:
@@ -378,15 +380,17 @@ def _fraction(value: float, values: Iterable[float]) -> float:
 
 def _overdue(member: Member, now: float) -> FactoryState:
     """Return a factory that was stopped so long ago that its machines and processors no longer count."""
+    detail = AWAY if member.may_be_away else NOT_BACK
     return FactoryState(
         name=member.name,
         state=Liveness.DEPARTED.value,
         heard_seconds=max(member.silence(now), DEPARTED_COUNTED_SECONDS),
         address=_address(member),
         version=member.row.software_version,
-        note=f"{Liveness.DEPARTED}: {NOT_BACK}",
-        detail=NOT_BACK,
+        note=f"{Liveness.DEPARTED}: {detail}",
+        detail=detail,
         processors_by_target={},
+        may_be_away=member.may_be_away,
     )
 
 
@@ -396,6 +400,8 @@ def _address(member: Member) -> str:
 
 def _explain_absence(member: Member, state: Liveness) -> str:
     """Return how the machines of a silent or departed factory are counted; empty for other factories."""
+    if member.may_be_away and state is not Liveness.LIVE:
+        return AWAY
     if state is Liveness.SILENT:
         return (
             "its machines count as running until it has been silent for a day; check its host and the network"

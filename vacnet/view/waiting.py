@@ -12,6 +12,8 @@ from vacnet.agent.overflow import HeldBack
 from vacnet.api.conditions import UNTAKEN_SECONDS, WAITING_SECONDS, HostCondition, TargetProblem, Topic
 from vacnet.api.rules import FOR_PILOTS, LACKS_ROOM, Rule, advice_for
 from vacnet.config.model import Proof
+from vacnet.gossip.liveness import Liveness
+from vacnet.gossip.rows import Flags
 from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration_in_words
@@ -101,7 +103,8 @@ def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
     if target.definition.is_long_running and not target.demand.unserved:  # `long_running.py` reports those
         return False
     if target.reason.rule in NEVER_FITS:
-        others = (one for one in agent.gossip.table.counted(now) if not one.itself)
+        counted = (one for one in agent.gossip.table.counted(now) if not one.itself)
+        others = (one for one in counted if not one.may_be_away or one.liveness(now) is Liveness.LIVE)
         return not any(may_fit(member, target) for member in others)
     if target.reason.rule in INTENDED | REPORTED | NO_ROOM:
         return False
@@ -119,7 +122,8 @@ def may_fit(member: Member, target: ScheduledTarget) -> bool:
         return False
     if host.overflow_after_seconds:  # it says nothing of its room until jobs have waited
         return True
-    if row.can_start or row.processors_running or row.processors_possible or host.flags or host.note:
+    has_trouble = host.flags & ~Flags.MAY_BE_AWAY or host.note
+    if row.can_start or row.processors_running or row.processors_possible or has_trouble:
         return True
     if target.definition.health_command or any(one.name in AWAY for one in host.conditions or ()):
         return True

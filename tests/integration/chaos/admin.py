@@ -14,6 +14,7 @@ from tests.integration.chaos.checker import CAPS
 from tests.integration.chaos.damage import InForce
 from tests.integration.chaos.plan import LONG_RUNNING, Fault, Kind
 from tests.integration.chaos.site import BROKER_URL, CLOCK, HERE, ChaosHost, ChaosSite
+from vacnet.host.pushes import read_push
 
 COMMAND_SECONDS = 120
 COMMANDS = {
@@ -39,7 +40,8 @@ class Wish(NamedTuple):
     targets: str
     drained: frozenset[int]
     may_repeat: bool
-    """A command that has failed is typed again only when no fault is in force."""
+    """A command that has failed is typed again only when no fault is in force. A push needs that only if it
+    was not made at all."""
 
 
 class Admin:
@@ -97,7 +99,10 @@ class Admin:
             first.write("/etc/vacnet/conf.d/targets.toml", targets)
         except OSError:  # it has no power
             return
-        if self.type(first, "config", "push", "--yes", *(host.name for host in self._site.hosts)):
+        before = read_push(first.path("/etc/vacnet"))
+        has_succeeded = self.type(first, "config", "push", "--yes")
+        after = read_push(first.path("/etc/vacnet"))
+        if has_succeeded or (before and after and after.id != before.id):  # the other hosts get it delivered
             self._pushed = targets
 
 

@@ -27,6 +27,7 @@ STATE = "/var/lib/vacnet"
 DISK_SIZE = "4g"
 PROCESSORS = 3
 UPTIME_SECONDS = 20
+DELIVERERS = (1, 2)
 CPU_WEIGHT = 8
 """The site is one cgroup, which beside other busy processes would get no more CPU time than one of them."""
 AFTER_BOOT = """
@@ -69,6 +70,8 @@ class ChaosHost(Host):
         super().boot(f"--boottime={offset}", f"--monotonic={offset}")
         self.shell(AFTER_BOOT.format(state=STATE, disk=self.disk, boot_id=uuid.uuid4()))
         self.is_up = True
+        if self.number in DELIVERERS:
+            self._start("delivery run")
 
     def power_off(self) -> None:
         self.is_up, self.factory = False, 0
@@ -92,10 +95,13 @@ class ChaosHost(Host):
 
     def start_factory(self) -> None:
         """Do not wait for it, because a fault may keep it from answering."""
+        self.factory = self._start("run")
+
+    def _start(self, words: str) -> int:
         variables = " ".join(f"{name}={value}" for name, value in CLOCK.items())
-        command = self.command("sh", "-c", f"{variables} setsid vacnet run >&2 & echo $!")
+        command = self.command("sh", "-c", f"{variables} setsid vacnet {words} >&2 & echo $!")
         with self.log.open("ab") as log:
-            self.factory = int(subprocess.check_output(command, stdin=subprocess.DEVNULL, stderr=log))
+            return int(subprocess.check_output(command, stdin=subprocess.DEVNULL, stderr=log))
 
     def has_factory(self) -> bool:
         return self.path(f"/proc/{self.factory}").exists()

@@ -73,7 +73,7 @@ class Job(NamedTuple):
 
 
 class CelerySite:
-    """The application has the versions `1`, `2` and `broken`. All commands are typed on the first host."""
+    """The application has the versions `1` to `4` and `broken`. All commands are typed on the first host."""
 
     def __init__(self, hosts: DebianHosts) -> None:
         self.hosts, self.admin = hosts, hosts.first
@@ -155,18 +155,18 @@ class CelerySite:
 
 
 @contextmanager
-def bare_hosts(count: int, package: Path) -> Iterator[CelerySite]:
-    """Yield hosts that have booted, and have no vacnet yet."""
+def bare_hosts(count: int, package: Path, *more: str) -> Iterator[CelerySite]:
+    """Yield hosts that have booted, and have no vacnet yet. `more` are further Debian packages."""
     directory = Path(tempfile.mkdtemp(prefix="vn-", dir="/var/tmp"))
     shop = directory / "shop"
-    for version in ("1", "2", "broken"):
+    for version in ("1", "2", "3", "4", "broken"):
         shutil.copytree(Path(__file__).with_name("app"), shop / version)
     (shop / "broken/shop.py").write_text(f"import {MISSING_MODULE}\n")
     shutil.copy(package, shop / Path(PACKAGE).name)
     subprocess.run(("chmod", "-R", "a+rX", shop), check=True)
     with DebianHosts(directory, count, (f"--bind-ro={shop}:/srv/shop", f"--bind-ro={WORKERS}")) as hosts:
         hosts.callback(shutil.rmtree, directory)  # runs last
-        hosts.boot("python3-venv", "bubblewrap", "jq")
+        hosts.boot("python3-venv", "bubblewrap", "jq", *more)
         yield CelerySite(hosts)
 
 

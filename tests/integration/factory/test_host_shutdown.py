@@ -16,7 +16,7 @@ from tools.space import settings
 from tools.space.space import free_ports
 from tools.waiting import until
 from vacnet.api.answers import DrainOrder
-from vacnet.factory.control.orders import SHUTTING_DOWN
+from vacnet.api.conditions import SHUTTING_DOWN
 from vacnet.record.store import DATABASE
 
 pytestmark = pytest.mark.medium

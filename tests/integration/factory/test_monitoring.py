@@ -223,7 +223,7 @@ _TWO_SPACES = {
     'vacnet_build_info{instance="b",space="two"}': "1x500",
 }
 _EXAMPLES: dict[str, tuple[dict[str, str], str]] = {
-    "VacnetFactoryDown": ({'up{job="vacnet",instance="a"}': "0x120"}, "10m"),
+    "VacnetFactoryDown": ({'up{job="vacnet",instance="a"}': "0x120"}, "15m"),
     "VacnetRecordTrouble": ({'vacnet_record_trouble{instance="a"}': "1x120"}, "10m"),
     "VacnetConflict": ({'vacnet_flag{instance="a",flag="conflict"}': "1x120"}, "10m"),
     "VacnetRestricted": ({'vacnet_restricted{instance="a"}': "1x120"}, "10m"),
@@ -295,7 +295,12 @@ def _cases() -> list[dict[str, object]]:
     others = ("leaving", "image-check", "log-driver")
     bad += [_case({f'vacnet_problems{{instance="a",about="{one}"}}': "1x120"}, "1h", 1) for one in others]
     names = [name for series, _ in _EXAMPLES.values() for name in series]
-    return [*bad, _case({name: f"{int(name.startswith('up{'))}x600" for name in names}, "10h", 0)]
+    away = {'up{job="vacnet",instance="a"}': "1 0x600", 'vacnet_may_be_away{job="vacnet",instance="a"}': "1"}
+    return [
+        *bad,
+        _case(away, "10h", 0),
+        _case({name: f"{int(name.startswith('up{'))}x600" for name in names}, "10h", 0),
+    ]
 
 
 @pytest.mark.slow

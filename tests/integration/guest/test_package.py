@@ -13,7 +13,7 @@ import pytest
 from tests.guest.packaged import LATER, packaged_image
 from tests.guest.systemd import booted, says
 from tools.waiting import until
-from vacnet.factory.control.orders import SHUTTING_DOWN
+from vacnet.api.conditions import SHUTTING_DOWN
 
 pytestmark = [
     pytest.mark.slow,

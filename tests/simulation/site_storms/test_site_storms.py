@@ -31,6 +31,8 @@ ONLY_FOR_GOSSIP = {
     "software_version",
     "conditions",
     "shared",
+    "same_as_push",
+    "may_be_away",
 }
 
 

@@ -94,6 +94,7 @@ class PushSite:
         self.directory, self._vacnet = directory, vacnet
         self.hosts = [directory / f"wn{number}" for number in range(1, count + 1)]
         self.down: set[Path] = set()
+        self.may_be_away: set[Path] = set()
         self.before_request = lambda _name, _request: None
         self.logins = 0
         self.client = Client("/nonexistent/control.sock")
@@ -101,19 +102,26 @@ class PushSite:
             write(config / "vacnet.toml", MAIN.format(config=config, name=config.name))
             write(config / "space.key", f"member {bytes(range(32)).hex()}\n", 0o600)
             set_version(config, 1)
-        monkeypatch.setattr(course, "find_site", self._find_site)
+        monkeypatch.setattr(course, "find_site", self.find_site)
         monkeypatch.setattr(run, "host_problems", lambda _loaded: ())  # it would try ports and engines
         monkeypatch.setattr(site_hosts, "log_in", self._log_in)
         if not checks_starts:  # it takes a second on each host
             monkeypatch.setattr(push_steps, "is_checked", lambda _plan: False)
         monkeypatch.setenv("SUDO_USER", "alice")
 
-    def _find_site(self, names, options, _via=None):
+    def find_site(self, names, options, _via=None):
         others = [one.name for one in self.hosts if one != options.config]
         return Site(
             own=Host(name=options.config.name, itself=True, is_trusted=True, state="live"),
             others=tuple(
-                Host(name=name, ssh=name, is_trusted=True, is_named=bool(names)) for name in names or others
+                Host(
+                    name=name,
+                    ssh=name,
+                    is_trusted=True,
+                    is_named=bool(names),
+                    may_be_away=self.directory / name in self.may_be_away,
+                )
+                for name in names or others
             ),
             config=options.config,
             client=self.client,
@@ -148,7 +156,7 @@ class PushSite:
     @contextmanager
     def staged(self, config: Path):
         """Yield the steps of a push from a host, at the point where all hosts have checked it."""
-        hosts = site_hosts.SiteHosts(self._find_site((), FactoryOptions(config=config)))
+        hosts = site_hosts.SiteHosts(self.find_site((), FactoryOptions(config=config)))
         with closing(hosts), closing(Contents()) as contents:
             steps = Steps(
                 Planner(hosts.own, hosts.others, contents, "", force=False).plan(undo=False), contents

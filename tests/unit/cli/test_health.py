@@ -12,8 +12,8 @@ from tests.support.canned_factory import answering, answers
 from vacnet.api.answers import SCHEMA
 from vacnet.api.conditions import CONDITION_KINDS
 from vacnet.api.status import Status
-from vacnet.cli import peers
 from vacnet.cli.app import LOCAL, FactoryOptions
+from vacnet.cli.checks import peers
 from vacnet.cli.checks.doctor import check_factory, check_known_peers, check_ports
 from vacnet.console.peers import CheckedPeer, PeerCheck
 from vacnet.host.load_config import load_config

@@ -5,6 +5,7 @@ import socket
 import subprocess
 import sys
 import threading
+import tomllib
 from collections.abc import Callable
 from contextlib import contextmanager
 
@@ -16,7 +17,7 @@ from tests.support import scenes
 from tests.support.canned_factory import answering, answers
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from vacnet.cli.app import LOCAL, RemoteOptions
-from vacnet.cli.peers import Prober, check_peers
+from vacnet.cli.checks.peers import Prober, check_peers
 from vacnet.console.peers import PeerCheck
 from vacnet.exits import Exit
 from vacnet.gossip import messages
@@ -54,6 +55,23 @@ def test_adding_twice_is_adding_once(vacnet, config):
     done = vacnet("peers", "add", "vac04.example.org", "--config", config, "--json")
     assert (done.returncode, json.loads(done.stdout)["changed"]) == (0, False)
     assert (config / "peers.toml").read_text().count("vac04") == 1
+
+
+def test_several_hosts_and_ranges_are_added_but_not_the_factory_itself(vacnet, config):
+    (config / "conf.d/own.toml").write_text('[factory]\nname = "vac01.example.org"\n')
+    hosts = ("vac[01-02,08-10].example.org", "gpu,[2001:db8::1]:5996", "[2001:db8::2]", "GPU")
+    done = vacnet("peers", "add", *hosts, "--config", config)
+    wording.check(done.stdout)
+    listed = tomllib.loads((config / "peers.toml").read_text())["peers"]
+    in_range = [f"vac{number:02}.example.org" for number in (8, 9, 10)]
+    assert listed[2:] == [*in_range, "gpu", "[2001:db8::1]:5996", "[2001:db8::2]"]
+
+
+@pytest.mark.parametrize("bad", ["a b", "wn[09-01]", "wn[1-5000]"])
+def test_one_bad_host_among_several_adds_none(vacnet, config, bad):
+    done = vacnet("peers", "add", "vac04.example.org", bad, "--config", config)
+    assert (bool(done.returncode), (config / "peers.toml").read_text()) == (True, PEERS)
+    wording.check(done.stderr)
 
 
 def test_a_peer_is_removed(vacnet, config):
@@ -265,11 +283,11 @@ Reply = Callable[[messages.Hello, int], messages.Welcome | None]
 
 
 @contextmanager
-def answering_hello(reply):
+def answering_hello(reply, source=None):
     """Answer HELLOs on loopback as `reply` says, of the greeting and its length."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as bound:
         bound.bind(("127.0.0.1", 0))
-        thread = threading.Thread(target=_answer_hello, args=(bound, reply))
+        thread = threading.Thread(target=_answer_hello, args=(bound, reply, source or bound))
         thread.start()
         try:
             yield bound.getsockname()
@@ -279,7 +297,7 @@ def answering_hello(reply):
             thread.join()
 
 
-def _answer_hello(bound, reply):
+def _answer_hello(bound, reply, source):
     while True:
         data, address = bound.recvfrom(2048)
         if not data:
@@ -289,11 +307,11 @@ def _answer_hello(bound, reply):
         assert isinstance(hello, messages.Hello)
         if (welcome := reply(hello, len(data))) is not None:
             answer = Header(messages.Type.WELCOME, KEY.id, b"factory!", 1, 1)
-            bound.sendto(seal(answer, messages.encode(welcome), KEY.secret), address)
+            source.sendto(seal(answer, messages.encode(welcome), KEY.secret), address)
 
 
-def _probe(reply):
-    with answering_hello(reply) as address:
+def _probe(reply, source=None):
+    with answering_hello(reply, source) as address:
         return Prober(KEY, [address]).run()[address]
 
 
@@ -301,6 +319,15 @@ def test_a_factory_that_answers_is_named_with_its_round_trip():
     probe = _probe(lambda hello, _: messages.Welcome(hello.nonce, name="f1"))
     assert (probe.problem, probe.welcome and probe.welcome.name) == (None, "f1")
     assert probe.round_trip_seconds is not None
+
+
+@pytest.mark.medium
+def test_a_peer_that_answers_from_another_address_is_named_with_that_cause():
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as source:
+        source.bind(("127.0.0.77", 0))
+        probe = _probe(lambda hello, _: messages.Welcome(hello.nonce, name="f1"), source)
+    assert probe.problem.code == "peer.other-source"
+    wording.check(probe.problem)
 
 
 def test_the_first_error_is_reported_and_not_what_follows_from_it():

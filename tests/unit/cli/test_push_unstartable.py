@@ -184,3 +184,16 @@ def test_a_checkout_can_bring_the_first_files_of_a_site(tmp_path, vacnet, monkey
     write(checkout / "files/shop/worker", "")
     assert site.push("--from", checkout) == {}
     assert warnings(site) == [0]
+
+
+def test_a_push_warns_once_of_a_target_that_fits_no_host_and_never_of_one_that_fits_some(site):
+    write(site.hosts[0] / "conf.d/small.local.toml", "[factory]\nprocessors = 2\n")
+    edit(site, SHOP + GOOD + "min_processors = 900\n")
+    assert site.push("--allow-unstartable") == {}
+    assert (len(site.result["warnings"]), warnings(site)) == (1, [0, 0])
+    site.deploy(2)
+    wording.check(site.result["warnings"])
+    write(site.hosts[1] / "conf.d/large.local.toml", "[factory]\nprocessors = 900\n")
+    edit(site, SHOP + GOOD + "min_processors = 800\n")
+    assert site.push() == {}
+    assert (site.result["warnings"], warnings(site)) == ([], [0, 0])

@@ -23,7 +23,7 @@ from vacnet.cli.key import new_key_line
 from vacnet.command_errors import CommandError, UsageError
 from vacnet.host.load_config import load_config
 from vacnet.site.releases import is_older
-from vacnet.site.setup import new_settings
+from vacnet.site.setup import install, new_settings
 from vacnet.site.setup.package import read_package
 from vacnet.site.setup.root_steps import _STEPS, Facts
 from vacnet.site.ssh.login import LOGINS_MAX, log_in
@@ -380,3 +380,15 @@ def test_versions_are_compared_as_numbers_down_to_the_commit(tmp_path):
         False,
         False,
     ]
+
+
+@pytest.mark.parametrize(("file", "is_told"), [("conf.d/a.local.toml", True), ("conf.d/a.toml", False)])
+def test_a_new_host_with_gpus_is_named_unless_the_site_makes_it_offer_them(hosts, file, is_told):
+    (hosts.own / "conf.d").mkdir()
+    (hosts.own / file).write_text("[factory]\ngpus = 1\n")
+    site = hosts.find(peers=["wn02.test", "wn03.test"])
+    counts = zip(site.others, (2, 0), strict=True)
+    facts = {host: Facts(node=host.name, processors=2, gpus=count, installed="") for host, count in counts}
+    warnings = install.unused_gpus(site, install.Plan(new=site.others, facts=facts))
+    assert list(warnings) == [site.others[0]] * is_told
+    wording.check(list(warnings.values()))

@@ -11,6 +11,7 @@ from tests.support.canned_factory import answering
 from tests.support.scenes import NOW
 from vacnet.api.space import Trouble
 from vacnet.console.health import Thresholds, line
+from vacnet.console.host_status import AWAY, status_of
 from vacnet.console.needs import Urgency, needs_of
 from vacnet.console.space_health import judge_space
 from vacnet.problems import Problem
@@ -46,8 +47,11 @@ NOT_BACK = with_first(state="departed", heard_seconds=660.0, detail=view.NOT_BAC
         (replace(OLD, troubles=(NOT_MADE,)), (), 1, ["not-made", "unreported"]),
         (with_first(state="silent"), (), 1, ["silent"]),
         (with_first(state="silent"), ("--silent", "2,"), 0, []),
-        (REBOOTING, (), 1, ["stopped"]),
-        (REBOOTING, ("--level", "stopped=ok"), 0, ["stopped"]),
+        (REBOOTING, (), 0, ["stopped"]),
+        (REBOOTING, ("--level", "stopped=warning"), 1, ["stopped"]),
+        (with_first(state="silent", may_be_away=True), (), 0, []),
+        (with_first(state="unknown", may_be_away=True), (), 0, []),
+        (with_first(state="departed", heard_seconds=660.0, may_be_away=True), (), 0, []),
         (NOT_BACK, (), 1, ["silent"]),
         (NOT_BACK, ("--level", "stopped=ok", "--silent", ",1"), 2, ["silent"]),
         (replace(WELL, troubles=None), (), 3, [""]),
@@ -64,6 +68,13 @@ def test_a_stopped_host_needs_somebody_only_once_it_is_overdue():
     (rebooting,), (not_back,) = (needs_of(state, ".example.org") for state in (REBOOTING, NOT_BACK))
     assert (rebooting.urgency, not_back.urgency) == (Urgency.INTENDED, Urgency.WARNING)
     wording.check([not_back.text, *(line(judge_space(one, Thresholds())) for one in (REBOOTING, NOT_BACK))])
+
+
+@pytest.mark.parametrize("state", ["silent", "departed", "unknown"])
+def test_a_host_that_is_away_is_shown_as_that_and_needs_nobody(state):
+    space = with_first(state=state, heard_seconds=660.0, may_be_away=True)
+    assert (status_of(space.factories[0]), needs_of(space, ".example.org")) == (AWAY, [])
+    wording.check(judge_space(space, Thresholds()).summary)
 
 
 def test_a_line_that_would_be_too_long_names_all_troubles_without_their_remedies():

@@ -50,6 +50,7 @@ STATELESS = {
     "completion": "test_completion.py",
     "man": "test_completion.py",
     "config": "test_config.py",
+    "delivery": "test_delivery.py",
     "exec": "it needs no factory",
     "files": "test_files.py",
     "key": "test_key.py",

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from tests import wording
 from vacnet.config.file_problems import EditError
 from vacnet.config.key_file import KEYS_MAX, Key, add_key, drop_key, format_key, read_keys, use_key
-from vacnet.config.peers_file import add_peer, remove_peer
+from vacnet.config.peers_file import add_peers, remove_peer
 from vacnet.config.toml import SourceFile
 
 ONE, TWO = bytes(range(32)), bytes(range(1, 33))
@@ -54,7 +54,7 @@ def test_a_line_ends_at_a_line_feed_alone_in_every_file_we_edit(sign):
     assert read_keys(SourceFile("k", (first + second).encode()))[1] == ()
     if not sign.isascii():  # others are no TOML, and an edit refuses the file
         peers = f'# our{sign} cluster\npeers = [\n  "f1.example.org",  # the old one\n]\n'
-        assert remove_peer(add_peer(peers, "new.example.org"), "new.example.org") == peers
+        assert remove_peer(add_peers(peers, ["new.example.org"]), "new.example.org") == peers
 
 
 def test_no_key_is_ever_printed():

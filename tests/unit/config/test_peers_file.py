@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from tests import wording
 from vacnet.config.file_problems import EditError
-from vacnet.config.peers_file import Peer, add_peer, read_peers, remove_peer
+from vacnet.config.peers_file import Peer, add_peers, read_peers, remove_peer
 from vacnet.config.text import PORT_DEFAULT, format_address, parse_address
 from vacnet.config.toml import SourceFile
 
@@ -55,7 +55,7 @@ def test_a_file_without_a_list_of_peers_is_reported():
 
 
 def test_adding_and_removing_keep_comments_order_and_indent():
-    added = add_peer(PEERS, "new.example.org")
+    added = add_peers(PEERS, ["new.example.org"])
     assert '\n  "new.example.org",\n' in added
     assert [line for line in added.splitlines() if "new" not in line] == PEERS.splitlines()
     removed = remove_peer(PEERS, "10.0.0.5:9000")
@@ -63,7 +63,7 @@ def test_adding_and_removing_keep_comments_order_and_indent():
 
 
 def test_a_peer_is_the_same_however_its_port_is_written():
-    assert add_peer(PEERS, f"f1.example.org:{PORT_DEFAULT}") == PEERS
+    assert add_peers(PEERS, [f"f1.example.org:{PORT_DEFAULT}"]) == PEERS
     assert "f1.example.org" not in remove_peer(PEERS, f"f1.example.org:{PORT_DEFAULT}")
     assert remove_peer(PEERS, "absent") == PEERS
     doubled = f'peers = [\n  "a",\n  "b",\n  "a:{PORT_DEFAULT}",\n  "a",\n]\n'
@@ -75,16 +75,16 @@ def test_a_peer_is_the_same_however_its_port_is_written():
     ("one", "other"), [("WN01.example", "wn01.Example"), ("[2001:DB8:0::1]", "[2001:db8::1]:8885")]
 )
 def test_a_peer_is_the_same_however_its_name_is_written(one, other):
-    text = add_peer("peers = []\n", one)
-    assert add_peer(text, other) == text
+    text = add_peers("peers = []\n", [one])
+    assert add_peers(text, [other]) == text
     assert read_peers(SourceFile("p", remove_peer(text, other).encode()))[0] == ()
 
 
 def test_an_invalid_peer_is_not_written():
     with wording.raises(EditError, "peers.invalid-address"):
-        add_peer(PEERS, "a b")
+        add_peers(PEERS, ["a b"])
     with wording.raises(EditError, "peers.not-a-list"):
-        add_peer("peers = 3\n", "a")
+        add_peers("peers = 3\n", ["a"])
 
 
 HOSTS = st.sampled_from(["a", "b.example.org", "10.0.0.1", "[::1]:9", "c:70", "d"])
@@ -104,7 +104,7 @@ def test_any_sequence_of_edits_gives_the_expected_list(text, edits):
     expected = peers_of(text)
     for is_added, host in edits:
         full = format_address(*(parse_address(host) or ("", 0)))
-        text = add_peer(text, host) if is_added else remove_peer(text, host)
+        text = add_peers(text, [host]) if is_added else remove_peer(text, host)
         expected = [peer for peer in expected if peer != full or is_added]
         expected += [full] if is_added and full not in expected else []
         tomllib.loads(text)

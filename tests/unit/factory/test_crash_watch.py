@@ -11,8 +11,15 @@ from vacnet.api.conditions import CRASH_WAIT_SECONDS, FACTORY_STABLE_SECONDS, HO
 from vacnet.api.vetoes import Veto
 from vacnet.factory.health.crashes import NOTE, CrashWatch
 from vacnet.factory.health.warnings import Warnings
+from vacnet.gossip.rows import FactoryRow, RowCondition
 
 pytestmark = pytest.mark.medium
+
+
+def other(name, epoch=1, *, keeps_crashing=False, may_be_away=False):
+    conditions = [RowCondition("crashes", "", 1, 0.0)] if keeps_crashing else []
+    row = FactoryRow(name=name, conditions=tuple(conditions))
+    return SimpleNamespace(name=name, factory_id=name, epoch=epoch, row=row, may_be_away=may_be_away)
 
 
 class Host:
@@ -20,6 +27,7 @@ class Host:
 
     def __init__(self, directory):
         self.path, self.boots, self.waits, self.events = directory / "vacnet.db", 0, "", []
+        self.others, self.outlasts = [other("wn02")], False
 
     async def boot(self, *, up, stops):
         """Have a factory run for so many seconds after a boot; return the warnings at the end."""
@@ -31,6 +39,9 @@ class Host:
         warnings = Warnings(self.events.append)
         watch = CrashWatch(record, SimpleNamespace(set_veto=self._wait), warnings)
         await watch.begin(f"boot {self.boots}", 20.0)
+        watch.compare(self.others, 30.0)
+        if self.outlasts:
+            watch.compare([], 30.0 + up)
         watch.update(20.0 + up)
         if stops:
             watch.end()
@@ -56,6 +67,37 @@ async def test_a_third_crash_in_a_row_is_told_and_the_host_waits_for_an_hour(hos
     wording.check([problem, host.waits], hide=re.findall(r"\d{4}-\d\d-\d\d \d\d:\d\d", str(host.waits)))
     await host.run(up=2 * CRASH_WAIT_SECONDS, stops=False)  # killed and started again
     assert not host.waits
+
+
+@pytest.mark.parametrize(("down", "counts"), [(4, False), (2, False), (1, True)])
+async def test_a_crash_counts_only_if_most_other_hosts_ran_on(host, down, counts):
+    for boot in range(4):
+        host.others = [other(f"wn{number}", boot if number < down else 1) for number in range(4)]
+        warnings = await host.boot(up=600.0, stops=False)
+    assert (bool(warnings), bool(host.waits)) == (counts, counts)
+
+
+@pytest.mark.parametrize("outlasts", [False, True], ids=["only workstations", "on a battery"])
+async def test_a_power_cut_of_all_hosts_is_no_crash(host, outlasts):
+    host.outlasts = outlasts
+    for boot in range(4):
+        host.others = [other("wn02", boot, may_be_away=not outlasts)]
+        assert not await host.boot(up=600.0, stops=False)
+
+
+async def test_workstations_that_come_and_go_excuse_no_crash(host):
+    for boot in range(4):
+        host.others = [other("wn02"), *(other(f"desk{one}", boot, may_be_away=True) for one in range(3))]
+        await host.boot(up=600.0, stops=False)
+    assert host.waits
+
+
+@pytest.mark.parametrize("others", [[], [other("wn02", keeps_crashing=True)]], ids=["alone", "all crash"])
+async def test_a_host_that_keeps_crashing_warns_but_works_if_no_better_one_is_live(host, others):
+    host.others = others
+    for _ in range(4):
+        warnings = await host.boot(up=600.0, stops=False)
+    assert (bool(warnings), host.waits) == (True, None)
 
 
 async def test_planned_reboots_are_no_crashes(host):

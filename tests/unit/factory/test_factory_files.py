@@ -9,7 +9,8 @@ import pytest
 from tests import wording
 from tests.builders import make_settings
 from vacnet.config.toml import FILE_BYTES_MAX, SourceFile
-from vacnet.factory.daemon import usable_keys, usable_peers
+from vacnet.factory.daemon import usable_keys
+from vacnet.factory.peers import usable_peers
 from vacnet.host.settings import (
     LoadedSettings,
     RunOptions,

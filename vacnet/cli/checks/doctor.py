@@ -236,7 +236,7 @@ def check_known_peers(loaded: LoadedConfig, options: FactoryOptions) -> Iterator
                 "peers file lists this host",
             )
         return
-    from vacnet.cli.peers import check_peers  # late: it needs the gossip protocol
+    from vacnet.cli.checks.peers import check_peers  # late: it needs the gossip protocol
 
     try:
         checked = check_peers(RemoteOptions(), options)
@@ -253,6 +253,8 @@ def check_known_peers(loaded: LoadedConfig, options: FactoryOptions) -> Iterator
 def _peer_finding(peer: CheckedPeer) -> Finding:
     is_heard = peer.round_trip_seconds is not None
     text = f"{peer.name} {f'responds as {peer.factory}' if is_heard else 'does not respond'}"
+    if peer.away:
+        return good("peers.away", f"{peer.name} is away")
     if peer.problem is None:
         return good("peers.answers", text)
     if peer.problem.code != "peer.no-answer":

@@ -25,6 +25,7 @@ from vacnet.site.push.far.messages import CANNOT_START, Entry, digest_of
 from vacnet.site.push.moved_files import possibly_exposed
 from vacnet.site.push.plan import Goal, Plan, describe, last_good
 from vacnet.site.push.steps import keeps_old
+from vacnet.site.push.unstartable import misfits
 
 LINES_MAX = 40
 """For each kind of change, in each group of hosts."""
@@ -54,6 +55,8 @@ class HostPushed(msgspec.Struct, frozen=True, kw_only=True):
     """`null` if the push succeeded on the host."""
     exit_code: int = 0
     """The exit code that the command would have returned for this host alone."""
+    away: bool = False
+    """Whether the host was off, which `may_be_away` allows. It has not got the push, but has no `problem`."""
 
 
 class PushResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,6 +69,8 @@ class PushResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result for each host, starting with this host."""
     rolled_back_to: int | None = None
     """The push whose settings `--undo-on-failure` has restored; `null` if there was no rollback."""
+    warnings: tuple[str, ...] = ()
+    """Warnings that are about no single host."""
 
 
 def names_of(hosts: Iterable[Destination]) -> str:
@@ -188,7 +193,10 @@ def _setting_lines(path: str, host: Destination, new: Entry | None, contents: Co
 
 
 def failure_lines(hosts: Iterable[Destination]) -> Iterator[str]:
-    for group in _groups((host for host in hosts if host.error), lambda host: str(host.error)):
+    left_out = [host for host in hosts if host.error]
+    if away := [host for host in left_out if host.is_away]:
+        yield f"{names_of(away)}: away; unless a host delivers pushes, push again later"
+    for group in _groups((host for host in left_out if host.failure), lambda host: str(host.error)):
         yield f"{names_of(group)}: FAILED: {group[0].error}"
 
 
@@ -208,6 +216,7 @@ def refusal(plan: Plan) -> str:
 def result_lines(plan: Plan) -> Iterator[str]:
     for group in _groups((host for host in plan.due if host.warnings), lambda host: host.warnings):
         yield from (f"{names_of(group)}: warning: {warning}" for warning in group[0].warnings)
+    yield from (f"warning: {warning}" for warning in misfits(plan))
     for host in plan.due:
         if host.old_tree and keeps_old(plan, host):
             yield f"{host.name}: the replaced files are kept in {host.old_tree}"
@@ -231,7 +240,7 @@ def unchanged_lines(plan: Plan, *, dry_run: bool) -> Iterator[str]:
 
 def result(plan: Plan) -> PushResult:
     hosts = tuple(_host_result(plan, host) for host in (plan.own, *plan.others))
-    return PushResult(generation=plan.push.generation, hosts=hosts)
+    return PushResult(generation=plan.push.generation, hosts=hosts, warnings=tuple(misfits(plan)))
 
 
 def _host_result(plan: Plan, host: Destination) -> HostPushed:
@@ -245,6 +254,7 @@ def _host_result(plan: Plan, host: Destination) -> HostPushed:
         ),
         warnings=host.warnings,
         kept=host.old_tree if host.old_tree and keeps_old(plan, host) else "",
-        problem=host.error.problem if host.error else None,
-        exit_code=host.error.exit_code if host.error else 0,
+        problem=host.failure.problem if host.failure else None,
+        exit_code=host.failure.exit_code if host.failure else 0,
+        away=host.is_away,
     )

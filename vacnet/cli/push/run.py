@@ -33,7 +33,7 @@ from vacnet.site.push.far.switch import why_not_replaceable
 from vacnet.site.push.plan import Goal, Plan, Planner, check_not_replaced
 from vacnet.site.push.site_hosts import SiteHosts
 from vacnet.site.push.steps import Steps
-from vacnet.site.push.unstartable import StartRule
+from vacnet.site.push.unstartable import TOO_LARGE, StartRule
 from vacnet.site.setup.package import Package
 
 PACKAGE_PROGRAM = "/usr/bin/vacnet"
@@ -188,7 +188,8 @@ def _check_here(config: Path) -> None:
     if any(problem.code == "file.no-permission" for problem in loaded.problems):
         return  # only sudo may read them
     with WaitingLine("checking this host"):
-        problems = (*loaded.problems, *host_problems(loaded))
+        found = (*loaded.problems, *host_problems(loaded))
+    problems = [one for one in found if one.code != TOO_LARGE]  # other hosts may be larger
     for problem in problems:
         output.print_message(str(problem) if problem.fatal else f"warning: {problem}")
     if any(problem.fatal for problem in problems):
@@ -224,7 +225,7 @@ def _working_directory() -> Path | None:
 def _exit_code(plan: Plan, *, was_stopped: bool) -> int:
     """Name the hosts that failed. Return the exit code that all failures share, or else 1."""
     hosts = (plan.own, *plan.others)
-    failed = {host: host.error for host in hosts if host.error}
+    failed = {host: host.failure for host in hosts if host.failure}
     if not failed:
         return Exit.OK
     again = "push again" if plan.goal is Goal.PUSH else "repeat this command"

@@ -21,10 +21,11 @@ from vacnet.config.toml import SourceFile
 from vacnet.drivers.process import system_calls
 from vacnet.factory.revisions.sources import in_force, options_digest, sources_of
 from vacnet.fetch.commands import program_of
-from vacnet.host.settings import Places, RunOptions, find, host_defaults, read, read_files
+from vacnet.host.settings import Places, RunOptions, factory_resources, find, host_defaults, read, read_files
 from vacnet.paths import is_dir
 from vacnet.site.push.far.compare import SETTINGS_FILE
 from vacnet.site.push.far.messages import Starts, StartsQuestion, decode, encode
+from vacnet.view.reasons import why_too_large
 
 THREADS = 8
 """How many targets are checked at once. Each may wait for a registry that does not respond."""
@@ -49,12 +50,15 @@ def answer(question: StartsQuestion) -> Starts:
     places = find(RunOptions(config=config))
     if (new := read(places).settings) is None:
         return Starts(unchecked="its settings have errors")
+    room = factory_resources(new.factory)
+    wanted = () if new.in_cloud else (one for one in new.targets if one.target_share)
+    too_large = {one.name: why for one in wanted if (why := why_too_large(one, room))}
     if not (targets := list(_changed_targets(new, places, question.before))):
-        return Starts()
+        return Starts(too_large=too_large)
     from vacnet.cli.checks.starts import check_start  # late: it loads all drivers
 
     with ThreadPoolExecutor(THREADS) as threads:
-        return Starts(tuple(threads.map(partial(check_start, new), targets)))
+        return Starts(tuple(threads.map(partial(check_start, new), targets)), too_large=too_large)
 
 
 # --- the staged files in their later place ----------------------------------------------------------

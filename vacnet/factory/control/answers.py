@@ -50,6 +50,7 @@ from vacnet.config.show import restart_values
 from vacnet.config.site import Settings
 from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
+from vacnet.factory.absences import Absences
 from vacnet.factory.accounting_export import accounting_owner
 from vacnet.factory.control.console_log import Selection, console_pieces, without_screen_codes
 from vacnet.factory.control.machine_logs import WITH_CONSOLE, MachineLogs, output_stream
@@ -58,6 +59,7 @@ from vacnet.factory.control.screens import MachineScreens
 from vacnet.factory.health.conditions import DROPPED_SECONDS, conditions
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds
+from vacnet.factory.last_push import LastPush
 from vacnet.factory.past.recorder import Recorder
 from vacnet.factory.past.snapshots import Snapshots
 from vacnet.factory.peers import OwnAddresses, Resolver
@@ -100,7 +102,9 @@ def numbers(
     itself = next((factory for factory in known if factory.itself), None)
     return HealthNumbers(
         peers_live=sum(factory.is_live for factory in others),
-        peers_silent=tuple(sorted(factory.name for factory in others if factory.is_silent)),
+        peers_silent=tuple(
+            sorted(factory.name for factory in others if factory.is_silent and not factory.is_away)
+        ),
         peers_unheard=tuple(sorted(unheard)),
         machines_running=itself.machines_running if itself else 0,
         machines_starting=itself.machines_starting if itself else 0,
@@ -121,6 +125,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     manager: MachineManager
     record: Record
     resolver: Resolver
+    absences: Absences
+    last_push: LastPush
     warnings: Warnings
     targets: TargetCatalog
     own_addresses: OwnAddresses
@@ -303,7 +309,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         unheard = factory_peers.unheard(
             self._peers(factories), conflicts=name_conflict_addresses(self.agent.gossip, now)
         )
-        quiet = (peer.name for peer in unheard if not peer.flags)
+        quiet = (peer.name for peer in unheard if not (peer.flags or peer.is_away))
         dropped = await self.record.dropped(time.time() - DROPPED_SECONDS)
         return Health(
             factory=settings.factory.name,
@@ -375,7 +381,13 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             raise RefusedError(HTTPStatus.NOT_FOUND, self.targets.why_missing(target))
         trials = self.trials if tries else None
         return await RolloutQuery(
-            self.agent, self.remote, self.rollouts, target, waited_seconds, trials
+            self.agent,
+            self.remote,
+            self.rollouts,
+            target,
+            waited_seconds,
+            trials,
+            self.absences.is_any_away(),
         ).answer()
 
     async def space_history(self, period: Period, *, by_factory: bool) -> SpaceHistory:
@@ -421,6 +433,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
                 yield piece
 
     def _peers(self, factories: tuple[FactoryState, ...]) -> tuple[factory_peers.KnownPeer, ...]:
+        self.absences.review()
         links = ((one.name, one.link) for one in self.agent.gossip.table.factories.values())
         answered = {address: name for name, link in links if link for address in link.sources}
         return factory_peers.pair(self.resolver.peers(), factories, self.own_addresses(), answered)

@@ -30,6 +30,7 @@ from vacnet.api.answers import (
     WakeResult,
     WakeState,
 )
+from vacnet.api.conditions import SHUTTING_DOWN
 from vacnet.api.rollouts import RestartState
 from vacnet.api.space import MachineState
 from vacnet.config.model import Target
@@ -73,7 +74,6 @@ from vacnet.throttle import Throttle
 from vacnet.view.rollouts import names_of, out_of_reach
 from vacnet.view.work import effect_of_waking
 
-SHUTTING_DOWN = "the host is shutting down"
 REASON_CHARACTERS_MAX = 200
 DRAINS_MAX = 8
 BY_SECONDS_MAX = 366 * 86_400.0
@@ -96,6 +96,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     tell_agent: Callable[[HoldOrdered | RemovalOrdered | RestartOrdered | WakeOrdered], Awaitable[None]]
     changed: Callable[[], None]
     """Called when `drains` or `holds` has changed."""
+    read_peers: Callable[[], None]
     drains: tuple[Drain, ...] = ()
     holds: Holds = msgspec.field(default_factory=Holds)
     is_shutting_down: bool = False
@@ -228,6 +229,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         if not member.is_removed:
             await self.tell_agent(RemovalOrdered(member.name))
             self.notify(Notify("factory.removed", {"factory": member.name, "who": who}))
+        self.read_peers()  # the command has deleted its line, which may be added again before the next look
         return Response(factory=self.settings().factory.name, time=time.time())
 
     async def hold(self, target: str, order: HoldOrder, who: str) -> HoldState:

@@ -19,6 +19,7 @@ from vacnet.api.conditions import (
     CONDITION_KINDS,
     DISK_FREE_PERCENT_CRITICAL,
     DISK_FREE_PERCENT_WARNING,
+    SHUTTING_DOWN,
     TOPICS,
     HostCondition,
     Measure,
@@ -79,7 +80,7 @@ def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[st
 def _vetoes(host: Host) -> Iterator[tuple[str, Problem]]:
     """Yield the vetoes that have conditions of their own. The code of each problem is the veto's rule."""
     for veto in host.vetoes:
-        if VETOES[veto].condition:
+        if VETOES[veto].condition and not (veto is Veto.DRAINING and host.facts.draining == SHUTTING_DOWN):
             problem = problem_of(veto, host)
             remedy = "" if veto is Veto.DRAINING else VETOES[veto].remedy  # an order needs no remedy
             yield veto.condition_name, Problem(veto, problem.text, problem.remedy or remedy)

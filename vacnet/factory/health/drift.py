@@ -7,11 +7,11 @@ import os
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 
 import msgspec
 
 from vacnet.agent.agent import Agent
+from vacnet.agent.versions import is_delivery_due, missed_push
 from vacnet.api.answers import RefusedError
 from vacnet.api.conditions import TargetProblem, Topic
 from vacnet.config.digest import content_digest
@@ -20,6 +20,7 @@ from vacnet.config.sections import PullPolicy
 from vacnet.config.site import Settings
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import HostMonitor, boot_seconds, tick
+from vacnet.factory.last_push import LastPush
 from vacnet.factory.queries.remote import RemoteFactories
 from vacnet.factory.revisions.images import Images
 from vacnet.factory.revisions.sources import in_force, sources_of
@@ -28,7 +29,6 @@ from vacnet.gossip.constants import TARGETS_MAX
 from vacnet.gossip.rows import SharedSettings
 from vacnet.gossip.security import Key
 from vacnet.gossip.table import Member
-from vacnet.host.pushes import Push, read_push
 from vacnet.view import drift
 from vacnet.view.drift import Digests, Item, Patience
 
@@ -42,7 +42,7 @@ READING_SECONDS = 15.0
 class DriftWatch(msgspec.Struct):
     """Compares this host with the others."""
 
-    config: Path
+    last_push: LastPush
     agent: Agent
     images: Images
     host: HostMonitor
@@ -70,22 +70,14 @@ class DriftWatch(msgspec.Struct):
         return self._digests
 
     def _describe(self, *, has_read_files: bool) -> SharedSettings:
-        push = read_push(self.config)
         key = self.agent.gossip.keys.sealing
-        shared = self._of_push(push) if push else SharedSettings(0, b"")
+        shared = self.last_push.describe()
         if key is not None and has_read_files:
             self._update_items(key)
             scope = drift.keyed(key, os.uname().machine.encode())[:4]
             shared = msgspec.structs.replace(shared, scope=scope, contents=drift.digest_of_all(self._digests))
         self.host.set_shared(shared)
         return shared
-
-    def _of_push(self, push: Push) -> SharedSettings:
-        others = self.agent.gossip.table.others() if push.hosts else ()
-        awaited = drift.awaited(push.generation, push.hosts, others)
-        return SharedSettings(
-            push.generation, push.id.encode()[:8], is_for_all=push.is_for_all, awaited=awaited
-        )
 
     def _with_consequence(self, missed: drift.Difference) -> drift.Difference:
         """Say which targets wait for the push."""
@@ -113,6 +105,10 @@ class DriftWatch(msgspec.Struct):
 
     async def _check(self, mine: SharedSettings) -> None:
         others = [member for member in self.agent.gossip.table.live(boot_seconds()) if not member.itself]
+        same = await self.last_push.same_as(mine, others)
+        self.host.set_same_as_push(same.generation if same else 0)
+        if same:
+            mine = msgspec.structs.replace(mine, generation=same.generation, push=same.push)
         groups = drift.comparable(mine, others) if mine.contents else {}
         wanted = drift.worth_asking(groups, mine.contents, self.agent.gossip.table.me.factory_id)
         self._answers = {digest: self._answers[digest] for digest in wanted if digest in self._answers}
@@ -122,11 +118,14 @@ class DriftWatch(msgspec.Struct):
         differing = list(drift.other_contents(self._items, alike, groups, self._answers))
         now = boot_seconds()
         is_compared = bool(groups) and len(self._answers) == len(wanted)
-        problems = (
-            *self._for_pushes.due(missed, now, is_compared=any(one.row.shared for one in others)),
-            *self._for_contents.due(differing, now, is_compared=is_compared),
-        )
-        self.warnings.replace(Topic.DRIFT, problems)
+        of_pushes = self._for_pushes.due(missed, now, is_compared=any(one.row.shared for one in others))
+        of_contents = self._for_contents.due(differing, now, is_compared=is_compared)
+        is_excused = bool(of_pushes) and self._awaits_delivery(now)
+        self.warnings.replace(Topic.DRIFT, of_contents if is_excused else (*of_pushes, *of_contents))
+
+    def _awaits_delivery(self, now: float) -> bool:
+        host = self.agent.host
+        return is_delivery_due(missed_push(host, self.agent.scheduler.members(now)), host, now)
 
     async def _fetch(self, digest: bytes, hosts: Sequence[Member]) -> None:
         with suppress(RefusedError):  # another host is asked next time

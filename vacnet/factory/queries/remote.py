@@ -417,6 +417,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
     conditions: Callable[[float], Sequence[ReportedCondition]]
     rollouts: Callable[[], Sequence[HostRollout]]
     contents: Callable[[str], Awaitable[object]]
+    absences: Callable[[str], Awaitable[object]]
     counters: Callable[[], dict[str, int]]
     paths: Mapping[str, str]
     feed: Callable[[Event], None]
@@ -430,6 +431,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
             Topic.HISTORY: Documents(self._history),
             Topic.CONDITIONS: Documents(self._conditions),
             Topic.CONTENTS: Documents(self.contents),
+            Topic.ABSENCES: Documents(self.absences),
             Topic.ROLLOUTS: Documents(self._rollouts),
             Topic.ACCOUNTING: Documents(self.accounting.document),
         }

@@ -42,6 +42,7 @@ class RolloutQuery(msgspec.Struct):
     waited: float
     trials: TrialOrders | None = None
     """None if it only looks."""
+    is_host_away: bool = False
     _answers: dict[str, dict[str, HostRollout]] = {}
     """By target and factory. Only of factories that have read their files since the change."""
     _unconfirmed: set[str] = set()
@@ -52,6 +53,7 @@ class RolloutQuery(msgspec.Struct):
         now = boot_seconds()
         targets = self.agent.scheduler.targets
         too_old, absent = out_of_reach(self.agent.gossip.table, now)
+        absent = [one for one in absent if not one.may_be_away]
         names = [self.target] if self.target else sorted({*targets, *self._answers})
         shown = [
             self._sum_up(name, targets.get(name), [*too_old, *absent], now)
@@ -125,7 +127,7 @@ class RolloutQuery(msgspec.Struct):
         awaited = set()
         for one in (one for one in shown if one.name in targets and not one.has_run):
             is_ordered = one.name in trials.ordered and (not has_asked_all or bool(self._unconfirmed))
-            if not (is_ordered or any(answer.may_try for answer in self._answers.get(one.name, {}).values())):
+            if not (is_ordered or any(map(self._may_try, self._answers.get(one.name, {}).values()))):
                 continue
             if has_run(targets[one.name]):
                 if has_asked_all:  # the answers are about to say so too, or else the rows are old
@@ -142,6 +144,10 @@ class RolloutQuery(msgspec.Struct):
             else replace(one, awaits_trial=one.name in awaited)
             for one in shown
         ]
+
+    def _may_try(self, answer: HostRollout) -> bool:
+        """A target that fits no present host may be meant for one that is away, and stays untested."""
+        return answer.may_try and not (answer.is_too_large and self.is_host_away)
 
     def _is_involved(self, name: str, target: ScheduledTarget | None, now: float) -> bool:
         answers = self._answers.get(name, {}).values()

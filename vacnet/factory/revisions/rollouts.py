@@ -13,10 +13,11 @@ from msgspec.structs import replace
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
-from vacnet.agent.constraints import StartCheck
+from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.long_running.trials import Fault
 from vacnet.api.conditions import ENDING_SECONDS, TargetProblem, Topic
 from vacnet.api.rollouts import HostRollout
+from vacnet.api.rules import Rule
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import MACHINES_READ, describe_end
 from vacnet.factory.host import HostMonitor, boot_seconds, tick
@@ -94,6 +95,7 @@ class Rollouts(msgspec.Struct):
         no_room = _no_room(target, now) if revision.is_settled else None
         stays = self._outdated_stays(target) if revision.is_settled else None
         may_catch_up = target.rollout.is_behind and now < revision.revised_at + GOSSIP_SECONDS
+        check = StartCheck(target, self.agent().scheduler.capacity, now)
         return HostRollout(
             target=name,
             restarts=revision.saved.restarts_ordered,
@@ -106,7 +108,8 @@ class Rollouts(msgspec.Struct):
             awaits_jobs=row.awaits_jobs,
             has_run=row.has_run,
             is_latest=self.versions.is_latest(name),
-            may_try=may_try(StartCheck(target, self.agent().scheduler.capacity, now)),
+            may_try=may_try(check),
+            is_too_large=bool(CONSTRAINTS[Rule.FIT_NEVER](check)),
             problem=self.images.failure(name) or stopped or no_room or self.revisions.problem(name) or stays,
             machine=stop.machine if stop and stopped else "",
         )

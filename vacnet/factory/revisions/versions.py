@@ -109,7 +109,8 @@ class Versions(msgspec.Struct):
             one.contents = contents
             one.changed_in = changed_in
             one.may_be_edited = has_changed and self._was_edited_since_push()
-        return versions.pushed(changed_in, self._generation if has_changed else one.generation)
+        version = versions.pushed(changed_in, self._generation if has_changed else one.generation)
+        return msgspec.structs.replace(version, push_read=one.generation)
 
     def _was_edited_since_push(self) -> bool:
         if self._is_edited is None:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from vacnet.host.pushes import Push
 from vacnet.site.push.destination import Destination
+from vacnet.site.push.far.messages import History
 
 
 def addressed(push: Push, others: Sequence[Destination]) -> Push:
@@ -17,9 +18,14 @@ def addressed(push: Push, others: Sequence[Destination]) -> Push:
     return replace(push, is_for_all=push.is_for_all or is_for_all, hosts=tuple(sorted(hosts)))
 
 
-def lacks_addressees(own: Destination, others: Sequence[Destination]) -> bool:
-    """Return whether a host's record of a repeated push would not tell those that miss it this time."""
-    push = own.survey.push
-    return bool(
-        push and not push.is_for_all and any(one.error and one.name not in push.hosts for one in others)
+def with_addressees(history: History, push: Push) -> History:
+    """Return a history whose first version remembers for whom it was, in case an undo restores it."""
+    version, *earlier = history.versions
+    return replace(
+        history, versions=(replace(version, is_for_all=push.is_for_all, hosts=push.hosts), *earlier)
     )
+
+
+def lacks_addressees(record: Push, push: Push) -> bool:
+    """Return whether a host's record of a repeated push would not tell those that it is now for too."""
+    return not record.is_for_all and (push.is_for_all or not set(push.hosts) <= set(record.hosts))

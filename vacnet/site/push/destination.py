@@ -29,6 +29,7 @@ ANSWER_SECONDS = 300.0
 """A host reads all its files for most answers."""
 OPEN_MAX = 256
 """So many hosts stay logged in from one step to the next. The others log in again for each step."""
+UNREACHED = frozenset({"ssh.failed", "ssh.timeout"})
 _EXIT_CODES = {
     REFUSED: Exit.BAD_SETTINGS,
     CANNOT_START: Exit.BAD_SETTINGS,
@@ -66,12 +67,24 @@ class Destination:
         """Whether the admin has named it."""
         self.is_live = False
         """Whether its factory is."""
+        self.may_be_away = False
         self.error: Failure | None = None
         """Why it takes no further part."""
         self.warnings: tuple[str, ...] = ()
         self.starts = Starts()
         self.has_switched = False
         self.old_tree = ""
+
+    @property
+    def is_away(self) -> bool:
+        """Whether it is off, and may be."""
+        is_unreached = self.error is not None and self.error.problem.code in UNREACHED
+        return is_unreached and self.may_be_away and not self.is_live
+
+    @property
+    def failure(self) -> Failure | None:
+        """Its error, if that makes the push fail."""
+        return None if self.is_away else self.error
 
     def ask(self, request: Request) -> Reply:
         """Return the far end's answer; raise its problem, or that of the connection."""

@@ -6,7 +6,7 @@ import enum
 import secrets
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from vacnet.console.host_names import as_ranges
 from vacnet.console.model import summarize_names
 from vacnet.host.pushes import Push
 from vacnet.host.shared_files import lineage
-from vacnet.site.push.addressees import addressed, lacks_addressees
+from vacnet.site.push.addressees import addressed, lacks_addressees, with_addressees
 from vacnet.site.push.contents import Contents
 from vacnet.site.push.destination import Destination, as_error, on_each
 from vacnet.site.push.far.compare import is_empty_settings
@@ -39,6 +39,8 @@ class Goal(enum.Enum):
     """An earlier version."""
     FINISH_UNDO = enum.auto()
     """An undo that has been made, and that some hosts may have missed."""
+    DELIVER = enum.auto()
+    """This host's last push, with nobody present."""
 
 
 class Pushed(msgspec.Struct, frozen=True):
@@ -118,7 +120,7 @@ class Planner:
     def admit(self, plan: Plan, hosts: Sequence[Destination]) -> Plan:
         """Return the plan with hosts that have been set up since it was made."""
         on_each(hosts, lambda host: host.compare(Compare(plan.tree)), "comparing")
-        return replace(plan, due=self._due(plan.push, self._reached()))
+        return replace(plan, due=self._due(plan.push, (self._own, *self._reached())))
 
     def _plan_push(self, present: Tree, history: History | None) -> Plan:
         own = self._own
@@ -169,7 +171,7 @@ class Planner:
         )
         existing = existing_push(tree, base, unknown) if base and base.push.is_undo else None
         pushed = existing or self._new_push(tree, base, unknown, back_to=versions)
-        behind = {host for host in self._reached() if _is_behind(host, version)}
+        behind = {host for host in self._reached() if is_behind(host, version)}
         hosts = [host for host in self._reached() if host not in behind]
         plan = self._plan(Goal.FINISH_UNDO if existing else Goal.UNDO_PUSH, pushed, hosts)
         return replace(plan, back_to=version.number, behind=frozenset(behind))
@@ -178,15 +180,17 @@ class Planner:
         if self._own.survey.obstacle:
             raise as_error(self._own.survey.obstacle)
         trees = self._trees(pushed)
+        push = pushed.push if goal is Goal.UNDO_EDIT else addressed(pushed.push, self._others)
+        is_new_version = goal is Goal.PUSH and not push.is_undo
         return Plan(
             goal=goal,
             own=self._own,
             others=self._others,
             tree=self._own.wanted.tree,
-            push=pushed.push if goal is Goal.UNDO_EDIT else addressed(pushed.push, self._others),
-            history=pushed.history,
-            contents=tuple(sorted(set(trees).union(*(tree.contents() for tree in trees.values())))),
-            due=self._due(pushed.push, hosts),
+            push=push,
+            history=with_addressees(pushed.history, push) if is_new_version else pushed.history,
+            contents=self._contents_of(trees),
+            due=self._due(push, (self._own, *hosts)),
             is_own_source=self.is_own_source,
         )
 
@@ -194,6 +198,10 @@ class Planner:
         return {
             one.tree: self._contents.stored_tree(one.tree, pushed.host) for one in pushed.history.versions
         }
+
+    @staticmethod
+    def _contents_of(trees: Mapping[str, Tree]) -> tuple[str, ...]:
+        return tuple(sorted(set(trees).union(*(tree.contents() for tree in trees.values()))))
 
     def _restorable(self, version: Version, present: Tree) -> Tree:
         """Return a version without its empty settings files: a factory refuses a file that becomes empty."""
@@ -294,19 +302,18 @@ class Planner:
         paths = {path: entry for path, entry in (tree.paths | usual.survey.differing).items() if entry}
         return (Version(0, self._contents.add_tree(replace(tree, paths=paths), usual)),)
 
-    def _due(self, push: Push, others: Sequence[Destination]) -> tuple[Destination, ...]:
+    def _due(self, push: Push, hosts: Sequence[Destination]) -> tuple[Destination, ...]:
         """Return the hosts that switch, and give an error to those that would lose something or cannot."""
         due = []
-        for host in (self._own, *others):
+        for host in hosts:
             survey = host.survey
+            has_record = survey.push and survey.push.id == push.id and not lacks_addressees(survey.push, push)
             if survey.edited and not self._force and host is not self._own:
                 host.error = self._edited(host)
             elif survey.obstacle:
                 host.error = as_error(survey.obstacle)
-            elif survey.differing or survey.is_interrupted or not survey.push or survey.push.id != push.id:
+            elif survey.differing or survey.is_interrupted or not has_record:
                 due.append(host)
-        if self._own not in due and lacks_addressees(self._own, self._others):
-            due.insert(0, self._own)
         return tuple(due)
 
     def _edited(self, host: Destination) -> CommandError:
@@ -353,7 +360,7 @@ def check_not_replaced(push: Push, now: Push | None) -> None:
         raise CommandError("push.replaced", text)
 
 
-def _is_behind(host: Destination, version: Version) -> bool:
+def is_behind(host: Destination, version: Version) -> bool:
     """Return whether a host has never got as far as a version."""
     history = host.survey.history
     return bool(host.survey.differing) and (history is None or history.versions[0].number < version.number)

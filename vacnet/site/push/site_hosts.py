@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
+from vacnet.api.client import ClientError, poll
 from vacnet.command_errors import CommandError
 from vacnet.gossip.liveness import Liveness
 from vacnet.site.hosts import Host, Site
-from vacnet.site.push.destination import Destination
+from vacnet.site.push.destination import UNREACHED, Destination
 from vacnet.site.push.program import program
 from vacnet.site.setup import install
+from vacnet.site.ssh.connection import ENDING
 from vacnet.site.ssh.login import BARE, Login, log_in
 from vacnet.site.ssh.side_by_side import Failure
+
+NOTICE_SECONDS = 200.0
+"""Gossip notices a silent host within 15 s in a small space, and three minutes in the largest."""
 
 
 class SiteHosts:
@@ -29,6 +35,7 @@ class SiteHosts:
         for host, destination in self._of.items():
             destination.is_named = host.is_named
             destination.is_live = host.state == Liveness.LIVE
+            destination.may_be_away = host.may_be_away
         self.all = tuple(self._of.values())
         self.own = self.all[0]
         self.others = self.all[1:]
@@ -38,7 +45,25 @@ class SiteHosts:
             destination.close()
 
     def _log_in(self, host: Host) -> Login:
-        return log_in(self._site, host, self._program, is_new=self._of[host].is_new)
+        destination = self._of[host]
+        try:
+            return log_in(self._site, host, self._program, is_new=destination.is_new)
+        except ClientError as error:
+            if host.may_be_away and destination.is_live and error.problem.code in UNREACHED:
+                destination.is_live = not self._has_just_left(host)
+            raise
+
+    def _has_just_left(self, host: Host) -> bool:
+        """Wait until gossip either hears from a host again, or notices that it is gone."""
+        began = time.monotonic()
+        for answer in poll(self._site.client.peers, NOTICE_SECONDS):
+            peers = () if isinstance(answer, ClientError) else answer.peers
+            for state in (one for one in peers if one.factory == host.factory):
+                if state.is_away or (state.heard_seconds or 0) < time.monotonic() - began:
+                    return state.is_away
+            if ENDING.is_set():
+                break
+        return False
 
     def plan_installs(self, package: Path | None) -> list[str]:
         """Look at the hosts that turned out to be bare; return a line for each thing to install."""
@@ -51,6 +76,8 @@ class SiteHosts:
             for host in self._installs.new:
                 self._of[host].error = None
                 self._of[host].is_new = True
+            for host, warning in install.unused_gpus(self._site, self._installs).items():
+                self._of[host].warnings = (warning,)
         return self._installs.lines()
 
     def upgrade(self, on_upgraded: install.OnUpgraded) -> bool:

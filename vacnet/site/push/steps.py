@@ -62,6 +62,15 @@ class Steps:
         on_each([host for host in ahead if not host.has_switched], self._switch, "switching")
         return True
 
+    def deliver(self) -> None:
+        """Stage and switch each host by itself: others have the push already, so none can stop it."""
+
+        def deliver(host: Destination) -> None:
+            self._stage(host)
+            self._switch(host)
+
+        on_each(self._plan.due, deliver, "delivering")
+
     def discard(self) -> None:
         """Remove what was staged but is not in force. What stays behind, a later push removes."""
 
@@ -79,7 +88,7 @@ class Steps:
         Hosts that are down must learn of it, though. The site's first push has yet to save their settings.
         """
         plan = self._plan
-        is_taken = not plan.others or any(host.error is None for host in plan.others)
+        is_taken = all(host.is_away for host in plan.others) or any(not host.error for host in plan.others)
         is_taken |= plan.push.generation > 1 and not any(host.is_live for host in plan.others)
         return is_taken or bool(plan.own.survey.differing) or plan.own.survey.is_interrupted
 
@@ -105,7 +114,7 @@ class Steps:
             raise
         reply = host.ask(Stage(name, asks_for_starts=self._asks_for_starts))
         host.starts = reply.starts
-        host.warnings = (*map(clean, reply.warnings), *findings(host))
+        host.warnings = (*host.warnings, *map(clean, reply.warnings), *findings(host))
 
     def _switch(self, host: Destination) -> None:
         host.old_tree = clean(host.ask(Switch(self._names[host], self._plan.push.id)).old_tree)

@@ -14,6 +14,7 @@ from vacnet.site.push.plan import Goal, Plan
 
 FINDINGS_MAX = 40
 """How many lines are shown for one host."""
+TOO_LARGE = "target.too-large"
 
 
 class StartRule(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,16 +59,38 @@ def is_checked(plan: Plan) -> bool:
 
 
 def findings(host: Destination) -> tuple[str, ...]:
-    """Return a line for each thing that a host's check has found."""
+    """Return a line for each thing that a host's check has found, except of targets that do not fit it."""
     lines = [
         line
         for start in host.starts.targets
+        if not _why_too_large(start)
         for line in (*_obstacles(start), *(f"{start.target}: {one}" for one in start.warnings))
     ]
     if host.starts.unchecked:
         lines.append(f"did not check whether it can start the changed targets: {host.starts.unchecked}")
     more = [f"and {len(lines) - FINDINGS_MAX} more"] if len(lines) > FINDINGS_MAX else []
     return tuple(map(clean, (*lines[:FINDINGS_MAX], *more)))
+
+
+def misfits(plan: Plan) -> Iterator[str]:
+    """Yield a warning for each target that fits no host. If some were not asked, only for changed targets."""
+    hosts = (plan.own, *plan.others)
+    reached = [host for host in hosts if host.error is None]
+    if not reached:
+        return
+    is_whole_site = len(reached) == len(hosts) and not any(host.is_named for host in hosts)
+    found = [
+        (host.starts.too_large if is_whole_site else {})
+        | {one.target: why for one in host.starts.targets if (why := _why_too_large(one))}
+        for host in reached
+    ]
+    where = "no host" if is_whole_site else "none of the hosts that were asked"
+    for name in sorted(set(found[0]).intersection(*found))[:FINDINGS_MAX]:
+        yield clean(f"{name} fits {where}; {reached[0].name} says: {found[0][name]}")
+
+
+def _why_too_large(start: TargetStart) -> str:
+    return next((problem.text for problem in start.obstacles if problem.code == TOO_LARGE), "")
 
 
 def _obstacles(start: TargetStart) -> Iterator[str]:

@@ -19,6 +19,7 @@ from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
 from vacnet.gossip.liveness import Liveness
 from vacnet.host.load_config import join_problems, load_config
+from vacnet.quantities import plural
 from vacnet.site.hosts import Host, Site
 from vacnet.site.releases import is_older
 from vacnet.site.setup import new_settings
@@ -236,6 +237,19 @@ def _await_live(site: Site, host: Host, release: str = "") -> None:
     text = f"{host.name} has started, but is not live in the space after {LIVE_SECONDS:g} s"
     remedy = "run `vacnet peers check` to find the cause, such as a firewall, and then push again"
     raise ClientError("host.not-live", text, remedy, exit_code=Exit.TOO_SLOW)
+
+
+def unused_gpus(site: Site, plan: Plan) -> dict[Host, str]:
+    """Return a warning for each new host that has GPUs, unless the site's settings make it offer some."""
+    found = {host: count for host in plan.new if (count := plan.facts[host].gpus)}
+    own = load_config(site.config).settings if found else None
+    if own and own.factory.gpus and not new_settings.is_only_here(site, own, "factory.gpus"):
+        return {}
+    return {
+        host: f"it has {plural(count, 'GPU')}, but offers none; to use {'them' if count > 1 else 'it'}, "
+        f"set gpus = {count} under [factory] in {USUAL}/vacnet.toml there"
+        for host, count in found.items()
+    }
 
 
 # --- adding -------------------------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from contextlib import suppress
 import tomlkit
 
 from vacnet.config.file_problems import EditError
-from vacnet.config.peers_file import add_peer
+from vacnet.config.peers_file import add_peers
 from vacnet.config.settings import HostDefaults
 from vacnet.config.show import example_peers, example_settings
 from vacnet.config.site import Settings
@@ -38,25 +38,27 @@ def main_file(site: Site, own: Settings, host: Host, facts: Facts, name: str) ->
     def put(table: str, key: str, value: object) -> None:
         document.setdefault(table, {})[key] = value
 
-    def is_only_here(key: str) -> bool:
-        place = own.places.get(key)
-        file = place.file.removeprefix(f"{site.config}/") if place else ""
-        return bool(file) and not (
-            file.startswith("conf.d/") and read_ownership(site.config, ()).is_shared(file)
-        )
-
     is_ipv6 = any(":" in address for address, _ in site.listens)
     if is_ipv6 or host.port != PORT:
         put("space", "listen", format_address("::" if is_ipv6 else "0.0.0.0", host.port))  # noqa: S104
-    if is_only_here("space.exclude"):
+    if is_only_here(site, own, "space.exclude"):
         put("space", "exclude", list(own.space.exclude))
     if name != facts.node:
         put("factory", "name", name)
-    if "factory.memory_per_processor" in own.places and not is_only_here("factory.memory_per_processor"):
+    if "factory.memory_per_processor" in own.places and not is_only_here(
+        site, own, "factory.memory_per_processor"
+    ):
         del document["factory"]["memory"]  # the site has said what each host offers
-    if is_only_here("runtimes.process.process_user"):  # without one, root runs no processes
+    if is_only_here(site, own, "runtimes.process.process_user"):  # without one, root runs no processes
         put("runtimes", "process", {"process_user": own.process.process_user})
     return tomlkit.dumps(document)
+
+
+def is_only_here(site: Site, own: Settings, key: str) -> bool:
+    """Return whether a setting is in a file of this host that no push copies."""
+    place = own.places.get(key)
+    file = place.file.removeprefix(f"{site.config}/") if place else ""
+    return bool(file) and not (file.startswith("conf.d/") and read_ownership(site.config, ()).is_shared(file))
 
 
 def peers_file(site: Site) -> str:
@@ -66,7 +68,7 @@ def peers_file(site: Site) -> str:
     text = example_peers()
     for peer in (site.own.name if port == PORT else format_address(site.own.name, port), *others):
         with suppress(EditError):  # the name of a factory need not be an address
-            text = add_peer(text, peer)
+            text = add_peers(text, [peer])
     return text
 
 

@@ -36,9 +36,18 @@ fail() { echo "$*"; exit 1; }
 installed() { cat /usr/lib/vacnet/environment/version 2>/dev/null || true; }
 is_started() { systemctl show --property=ActiveState "$1" 2>/dev/null | grep -Eq '=(activ|failed)'; }
 
+count_gpus() {  # as drivers/gpus.py does; the first kind that is found
+    for found in "$(ls /proc/driver/nvidia/gpus 2>/dev/null)" "$(ls /dev/nvidia[0-9]* 2>/dev/null)" \
+        "$(grep -ls '^drm_render_minor [1-9]' /sys/class/kfd/kfd/topology/nodes/*/properties)"; do
+        if [ -n "$found" ]; then echo "$found" | wc -l; return; fi
+    done
+    echo 0
+}
+
 survey() {  # UNIT
     echo "node=$(uname -n)"
     echo "processors=$(nproc)"
+    echo "gpus=$(count_gpus)"
     echo "installed=$(installed)"
     if has vacnet; then echo has_vacnet=true; fi
     vacnet --version </dev/null 2>/dev/null | sed -n '1s/^vacnet /release=/p'
@@ -153,6 +162,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
 
     node: str
     processors: int
+    gpus: int = 0
     installed: str
     """The version of the package; empty: none."""
     has_vacnet: bool = False

@@ -152,7 +152,7 @@ def _own_factory(site: Site) -> Found:
         return _read_own(replace(site, others=()))
 
 
-@functools.cache
+@functools.lru_cache(maxsize=1)
 def _read_own(site: Site) -> Found:
     with log_in(site, site.own, "") as login:
         return login.factory

@@ -11,10 +11,11 @@ import shutil
 import stat
 from pathlib import Path
 
+from vacnet.host.pushes import CONTENTS
 from vacnet.host.shared_files import FOLDERS
 from vacnet.site.push.far.compare import Comparison
 from vacnet.site.push.far.entries import Entries
-from vacnet.site.push.far.layout import CONTENTS, sync
+from vacnet.site.push.far.layout import sync
 from vacnet.site.push.far.messages import Entry
 from vacnet.site.push.far.old_trees import remove
 from vacnet.site.push.far.switch import link_settings

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from vacnet.host.pushes import CURRENT, PUSH_DIRECTORY, RECORD, read_push
+from vacnet.host.pushes import CONTENTS, CURRENT, HISTORY, PUSH_DIRECTORY, RECORD, read_push
 from vacnet.host.shared_files import FOLDERS
 from vacnet.problems import Problem, ProblemError
 from vacnet.site.push.far.build import build
@@ -27,8 +27,6 @@ from vacnet.site.push.far.compare import Comparison, shared_tree
 from vacnet.site.push.far.entries import Entries, file_digest
 from vacnet.site.push.far.layout import (
     BUILT_FROM,
-    CONTENTS,
-    HISTORY,
     KEEP,
     ORDER,
     PASS_THROUGH,
@@ -103,7 +101,7 @@ class FarEnd:
             last = last_push(self.config)
             return Reply(tree=shared_tree(self.config, self.entries), history=last[1] if last else None)
         if isinstance(request, Look):
-            return Reply(push=read_push(self.config))
+            return self._look()
         if isinstance(request, Judge):
             return self._judge(request)
         if isinstance(request, Compare):
@@ -137,6 +135,12 @@ class FarEnd:
             case Switch():
                 return Reply(old_tree=self._switch(tree))
         return Reply()
+
+    def _look(self) -> Reply:
+        with suppress(ProblemError):  # the history is damaged
+            if last := last_push(self.config):
+                return Reply(push=last[0], history=last[1])
+        return Reply(push=read_push(self.config))
 
     def _judge(self, request: Judge) -> Reply:
         if (last := last_push(self.config)) and last[0].id == request.push_id:

@@ -19,12 +19,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from vacnet.host.pushes import CURRENT, PUSH_DIRECTORY, Push, read_push
+from vacnet.host.pushes import CONTENTS, CURRENT, HISTORY, PUSH_DIRECTORY, Push, read_push
 from vacnet.problems import ProblemError
 from vacnet.site.push.far.messages import History, Tree, decode
 
-HISTORY = f"{PUSH_DIRECTORY}/history.json"
-CONTENTS = f"{PUSH_DIRECTORY}/contents"
 ORDER = f"{PUSH_DIRECTORY}/order.json"
 BUILT_FROM = f"{PUSH_DIRECTORY}/built-from"
 RETIRED = f"{PUSH_DIRECTORY}/retired"

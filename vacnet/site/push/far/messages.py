@@ -80,6 +80,9 @@ class Version(msgspec.Struct, frozen=True):
     """Whether a command that waited for its rollout has seen it fail."""
     kept: tuple[str, ...] = ()
     """The files that were not in its checkout. An undo does not remove them: git cannot bring them back."""
+    is_for_all: bool = False
+    hosts: tuple[str, ...] = ()
+    """With `is_for_all`, to whom that push was addressed. Older releases leave both out."""
 
 
 class History(msgspec.Struct, frozen=True):
@@ -149,6 +152,8 @@ class Starts(msgspec.Struct, frozen=True):
     targets: tuple[TargetStart, ...] = ()
     unchecked: str = ""
     """Why it could not find out."""
+    too_large: dict[str, str] = {}
+    """Why targets do not fit it, whether they have changed or not. Older releases do not say."""
 
 
 # --- requests ---------------------------------------------------------------------------------------
@@ -159,7 +164,7 @@ class Share(msgspec.Struct, frozen=True, tag=True):
 
 
 class Look(msgspec.Struct, frozen=True, tag=True):
-    """Asks for the host's last push."""
+    """Asks for the host's last push and its history."""
 
 
 class Judge(msgspec.Struct, frozen=True, tag=True):

@@ -11,9 +11,9 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from vacnet.host.pushes import PUSH_DIRECTORY
+from vacnet.host.pushes import CONTENTS, PUSH_DIRECTORY
 from vacnet.host.shared_files import walk
-from vacnet.site.push.far.layout import CONTENTS, KEEP, ORDER, RETIRED, current_tree
+from vacnet.site.push.far.layout import KEEP, ORDER, RETIRED, current_tree
 
 ABANDONED_SECONDS = 3600
 """A staged tree that is older belongs to a push that was killed."""

@@ -8,8 +8,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from vacnet.host.pushes import CONTENTS
 from vacnet.site.push.far.check import CHECK_SECONDS
-from vacnet.site.push.far.layout import CONTENTS
 from vacnet.site.push.far.messages import Begin, Starts, StartsQuestion, Tree, decode, encode
 
 PROGRAM = "vacnet.cli.push.start_check"

@@ -1,0 +1,35 @@
+"""A push succeeds without a host that is away, and remembers that it was meant."""
+
+import pytest
+
+from tests.unit.cli.push_site import check_wording, set_version
+from tests.unit.cli.test_push import site  # noqa: F401 (a fixture)
+from vacnet.host.pushes import read_push
+
+# ruff: noqa: F811 (that fixture)
+
+
+def test_a_push_succeeds_and_says_who_is_away(site):
+    site.down = site.may_be_away = {site.hosts[2]}
+    assert site.deploy(2) == {}
+    assert [(one["away"], one["switched"]) for one in site.result["hosts"][1:]] == [
+        (False, True),
+        (True, False),
+    ]
+    assert read_push(site.hosts[1]).hosts == ("wn3",)
+    set_version(site.hosts[0], 3)
+    check_wording(site.run("--yes"))
+
+
+def test_the_first_push_is_made_although_all_other_hosts_are_away(site):
+    site.down = site.may_be_away = set(site.hosts[1:])
+    assert (site.deploy(2), site.generations()) == ({}, [1, 0, 0])
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_other_failures_still_count(site, is_down):
+    site.deploy(2)
+    site.may_be_away = {site.hosts[2]}
+    site.down = {site.hosts[1]} if is_down else set()
+    set_version(site.hosts[2], 9)
+    assert site.deploy(3) == {"wn3": "push.edited"} | ({"wn2": "ssh.failed"} if is_down else {})
