@@ -71,7 +71,7 @@ def test_a_workstation_runs_the_right_version_each_morning_and_health_stays_ok(p
         for server in (first, second):
             server.shell("vacnet delivery allow --yes")
         site.start_flow(40)
-        site.next_jobs(lambda jobs: len({job.host for job in jobs}) == 4, "all hosts work")
+        site.next_jobs(lambda jobs: len({job.host.partition("-")[0] for job in jobs}) == 4, "all hosts work")
         first.wait_for("vacnet health --space", "")
         seconds = []
         with warnings_of((second, third)) as warnings:

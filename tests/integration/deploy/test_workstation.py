@@ -92,6 +92,6 @@ def test_a_workstation_works_only_while_its_owner_is_away_and_is_missed_only_by_
             return json.loads(server.run("vacnet health --space --json").stdout)["findings"]
 
         until(findings, SECONDS, "health warns", poll_seconds=5)
-        assert [one["name"] for one in findings()] == ["starved"]
+        assert [one["name"] for one in findings()] == ["waiting"]
         desk.boot()
         desk.wait_for("vacnet machines --json | jq -r '.machines[].target'", "large")

@@ -60,12 +60,9 @@ def test_only_an_approved_host_without_an_edit_and_with_a_login_catches_up():
         (locked.directory / "etc/ssh/root.pub").write_text("")
         switch_on(away)
         until(lambda: version(good) == 2, DELIVERY_SECONDS, "the push is delivered")
-
-        def are_named():
-            print(found := drifting(first))
-            return ("drift.missed-push", [one.name for one in (unapproved, edited, locked)]) in found
-
-        until(are_named, DELIVERY_SECONDS + SECONDS, "health names the others", poll_seconds=5)
+        left_out = ("drift.missed-push", [one.name for one in (unapproved, edited, locked)])
+        seconds = DELIVERY_SECONDS + SECONDS
+        until(lambda: left_out in drifting(first), seconds, "health names the others", poll_seconds=5)
         assert list(map(version, away)) == [2, 1, 7, 1]
         assert "drift.bad" not in good.shell("vacnet events")
         checked = deliverer.run("vacnet", "delivery", "check")
