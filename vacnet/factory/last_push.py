@@ -23,7 +23,7 @@ from vacnet.tasks import in_own_thread
 from vacnet.view import drift
 
 DELIVERING_SECONDS = 60.0
-"""How long a request counts as a sign that this host delivers. None is made during a delivery."""
+"""How long a request counts as a sign that this host delivers."""
 PUSHING_SECONDS = 20.0
 """So long after this host has got a push, the admin's command may still be bringing it to others."""
 LOOK_SECONDS = 5.0

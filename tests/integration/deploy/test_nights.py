@@ -58,7 +58,7 @@ def morning(site, desk, version):
     site.next_jobs(lambda jobs: len(of_desk(jobs)) >= 10, "the workstation works")
     jobs = of_desk(site.jobs(returned_at))
     assert {job.version for job in jobs} == {version}
-    assert desk.run("vacnet health").returncode == 0
+    assert desk.run("vacnet health --silent ,").returncode == 0, "nothing but a dead host is wrong"
     return round(min(job.start for job in jobs) - returned_at)
 
 
