@@ -199,7 +199,7 @@ async def test_celery_is_heard_with_a_prefix_over_tls_and_across_new_connections
     app.submit()
     await host.until(machine, done=1)
     assert await checked(host) == []
-    assert redis.run("pubsub", "numsub", "{shop}/2.celeryev/task.multi").endswith("\n0")
+    assert redis.run("pubsub", "numsub", "{shop}/2.celeryev/task.multi").endswith("\n1"), "no old one is left"
 
 
 async def test_celery_is_heard_at_the_address_that_it_has_failed_over_to(site, reporter):

@@ -331,9 +331,11 @@ class CeleryReports(Source):
         self._fetched_wall = time.time()
         if not self.wants_results:
             self._results.close()
+        # A server that refuses subscriptions logs each attempt, so one is tried before the other.
+        messages = await self._subscription.fetch() if self.reading is None else []
         # These come first, so that the sender of each has been heard going online.
         task_events = await self._results.fetch() if self.wants_results else []
-        messages = await self._subscription.fetch()
+        messages += await self._subscription.fetch()
         now = time.monotonic()
         heard = self._heard = {key: last for key, last in self._heard.items() if key[0] in machines}
         for beat in filter(None, map(_parse_heartbeat, messages)):
