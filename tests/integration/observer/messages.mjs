@@ -148,6 +148,7 @@ const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["sta
 const shared = shape([
   ["generation", u32], ["push", bytes(0, 8)], ["scope", bytes(0, 4)], ["contents", bytes(0, 8)],
   ["is_for_all", flag, false], ["awaited", bytes(0, 64), Buffer.alloc(0)],
+  ["files", bytes(0, 8), Buffer.alloc(0)], ["delivers", flag, false],
 ]);
 
 const factoryRow = shape([
