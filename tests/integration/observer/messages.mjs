@@ -119,6 +119,8 @@ const replaced = shape([
 
 const pilots = shape([["empty_life", u32], ["empty_cpu", u32], ["machines_waiting", u16], ["proven_earlier", u16]]);
 
+const lost = shape([["machines", u16], ["processors", u32]]);
+
 const hold = shape([
   ["number", u32], ["author", shown(0, 253)], ["age", u32], ["held", flag], ["reason", shown(0, 64)],
 ]);
@@ -141,6 +143,7 @@ const targetRow = shape([
   ["use", orNil(use), null], ["running", orNil(whole(0, 65535)), null], ["rollout", orNil(rollout), null],
   ["workers", orNil(workers), null], ["jobs", orNil(jobs), null], ["replaced", orNil(replaced), null],
   ["replaced_age", orNil(u32), null], ["settings_version", orNil(u32), null], ["pilots", orNil(pilots), null],
+  ["lost", orNil(lost), null],
 ]);
 
 const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);
