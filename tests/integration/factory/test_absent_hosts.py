@@ -95,6 +95,15 @@ def list_all(space, *more):
         settings.write_peers(member.config, names | dict.fromkeys(more, ""))
 
 
+@pytest.fixture
+def listed_pair(make_space):
+    """Two running factories that list each other."""
+    space = make_space(2)
+    list_all(space)
+    space.start()
+    return space
+
+
 def forget_gossip(members):
     """Restart all at once, so that they know as little as a day later."""
     for member in members:
@@ -125,11 +134,8 @@ def test_deleting_the_line_of_a_dead_host_removes_it_everywhere_for_good(make_sp
     assert not is_missed(second)
 
 
-def test_a_typing_mistake_in_the_list_removes_no_host(make_space):
-    space = make_space(2)
-    first, dead = space.members
-    list_all(space)
-    space.start()
+def test_a_typing_mistake_in_the_list_removes_no_host(listed_pair):
+    first, dead = listed_pair.members
     dead.kill()
     until(lambda: is_missed(first), PATIENCE_SECONDS, "it is silent")
     settings.write_peers(first.config, {f"127.0.0.1;{dead.port}": dead.name})
@@ -151,16 +157,13 @@ def test_a_peer_that_never_responded_is_removed_everywhere_and_can_be_added_agai
     until(lambda: is_missed(first), PATIENCE_SECONDS, "it is expected again")
 
 
-def test_a_host_that_is_removed_and_added_at_once_is_expected(make_space):
-    space = make_space(2)
-    first, dead = space.members
-    list_all(space)
-    space.start()
+def test_a_host_that_is_removed_and_added_at_once_is_expected(listed_pair):
+    first, dead = listed_pair.members
     dead.stop()
     until(lambda: first.live() == 1, PATIENCE_SECONDS, "it has said goodbye")
     settings.write_peers(first.config, {})
     first.client().remove_factory(dead.name)
-    list_all(space)  # quicker than two commands, and than the factory's next look at the file
+    list_all(listed_pair)  # quicker than two commands, and than the factory's next look at the file
     until(lambda: is_missed(first), PATIENCE_SECONDS, "its successor is expected")
 
 

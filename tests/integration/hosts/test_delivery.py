@@ -40,6 +40,13 @@ def switch_off(site, hosts):
     site.wait_whole(len(site.hosts) - len(hosts))
 
 
+def start_and_push_without(site, away):
+    start_site(site)
+    switch_off(site, [away])
+    set_version(site.hosts[0], 2)
+    push(site.hosts[0])
+
+
 def switch_on(hosts):
     for host in hosts:
         host.boot()
@@ -93,10 +100,7 @@ def test_a_delivery_that_is_killed_at_any_step_leaves_whole_files_and_two_at_onc
 def test_a_deliverer_that_has_missed_an_undo_delivers_nothing():
     with booted_site(3) as site:
         first, deliverer, away = site.hosts
-        start_site(site)
-        switch_off(site, [away])
-        set_version(first, 2)
-        push(first)
+        start_and_push_without(site, away)
         deliverer.set_ssh_option("Port 1")
         push(first, "--undo")
         switch_on([away])
@@ -109,10 +113,7 @@ def test_a_deliverer_that_has_missed_an_undo_delivers_nothing():
 def test_a_host_that_has_the_right_files_is_up_to_date_without_a_delivery(how):
     with booted_site(3) as site:
         first, _, away = site.hosts
-        start_site(site)
-        switch_off(site, [away])
-        set_version(first, 2)
-        push(first)
+        start_and_push_without(site, away)
         switch_on([away])
         until(lambda: drifting(first), 3 * SECONDS, "it has missed the push")
         if how == "copy":

@@ -38,7 +38,7 @@ def main() -> int:
     for host in hosts:
         if host.error:
             how = (
-                "it is away, so its login was not tried" if host.is_away else f"it gets nothing: {host.error}"
+                "it is away, so its login is unchecked" if host.is_away else f"it gets nothing: {host.error}"
             )
             output.print_message(f"{host.name}: warning: {how}")
     is_useless = any(host.failure for host in hosts) and all(host.error for host in hosts)

@@ -42,7 +42,7 @@ def run(*, config: Path | None = None) -> None:
     courier = Courier(FactoryOptions(config=config), ThreadPoolExecutor(AT_ONCE))
     while True:
         courier.look(time.monotonic())
-        time.sleep(POLL_SECONDS)
+        time.sleep(POLL_SECONDS)  # the factory announces nothing, and takes each request as a sign of life
 
 
 class _Attempt(msgspec.Struct):
