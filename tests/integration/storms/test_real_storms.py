@@ -9,7 +9,7 @@ import pytest
 from tests.engines.loopback import only_loopback
 from tests.integration.factory.conftest import directory_with_work
 from tests.integration.storms.real_storm import RealStorm, options_of
-from tests.simulation.site_storms.faults import Kind
+from tests.simulation.site_storms.faults import FOR_ANY_TARGET, Kind
 from tests.simulation.site_storms.plan import Pace, definition, draw
 from tests.simulation.site_storms.storm import HEAL_SECONDS, NOT_WHOLE
 from tools.space.space import Space
@@ -101,5 +101,6 @@ def test_real_factories_survive_a_storm_within_their_limits_and_serve_new_jobs(n
         check_caps(storm, list(chain(*machines)))
 
 
-def test_the_fixed_seeds_have_every_kind_of_fault():
-    assert {fault.kind for seed in SEEDS for fault in draw(seed, SECONDS).faults} == set(Kind)
+def test_the_fixed_seeds_have_every_kind_of_fault_that_needs_no_reports_of_workers():
+    """A script cannot report as Celery does, so standstills are left to the tests with real workers."""
+    assert {fault.kind for seed in SEEDS for fault in draw(seed, SECONDS).faults} == set(FOR_ANY_TARGET)
