@@ -13,9 +13,11 @@ from msgspec.structs import astuple
 
 from tests.simulation.judge import needs_of
 from tests.simulation.site_storms.checks import require
+from tests.simulation.site_storms.faults import Kind
 from tests.simulation.site_storms.plan import HOUR, epilog_seconds, longest_boot
 from tests.simulation.site_storms.storm import Storm
 from vacnet.agent.long_running.load import PATIENCE_MAX, RECENT_PART
+from vacnet.agent.own_evidence import WINDOWS_KEPT
 from vacnet.decide.host_failures import NOT_SUSPECTED
 from vacnet.simulate.site import factory_name
 
@@ -34,8 +36,10 @@ def check_recovery(storm):
     """Let a site be calm for an hour, and compare it with a fresh one."""
     fresh = Storm(storm.plan, lambda now, where, what: storm.trace(now, f"fresh {where}", what))
     has_trickle = storm.plan.seed % 2
+    windows = _windows_after_hangs(storm)
     _be_calm(fresh, FRESH_SECONDS, has_trickle)
     _be_calm(storm, HOUR, has_trickle)
+    _await_forgetting(storm, windows)
     for target in storm.targets.values():
         if machines := room_for(storm, target):
             _compare(
@@ -65,6 +69,25 @@ def _be_calm(site, seconds, has_trickle):
                 site.clock.after(after, workload.submit, 1)
     site.clock.run_until(site.clock.now + seconds)
     site.finish_jobs()
+
+
+def _windows_after_hangs(site):
+    """Return the window of each target whose machines hung, and are compared with those that follow."""
+    names = {one.target for one in site.plan.faults if one.kind is Kind.HANGS_BEFORE_JOB}
+    return [
+        (target.local, target.local.window.number)
+        for node in site.nodes.values()
+        for name, target in node.agent.scheduler.targets.items()
+        if name in names and target.local.evidence.is_accepted
+    ]
+
+
+def _await_forgetting(site, windows):
+    """Wait until machines that hung are forgotten. Until then, work shows only by its age."""
+    until = site.clock.now + WAIT_SECONDS_MAX
+    for local, number in windows:
+        while local.window.number <= number + WINDOWS_KEPT + 1 and site.clock.run_next(until):
+            pass
 
 
 def room_for(site, target):
