@@ -35,6 +35,7 @@ from vacnet.agent.queues.own_jobs import OwnJobs
 from vacnet.agent.self_check import SelfCheck
 from vacnet.config.model import Proof, Target
 from vacnet.decide import host_failures
+from vacnet.decide.backoff import UNCONTRADICTED_MIN
 from vacnet.decide.evidence import comparison_of
 from vacnet.decide.host_failures import LocalBackOff
 from vacnet.decide.host_order import Fitness
@@ -446,9 +447,11 @@ class LocalTarget(msgspec.Struct):
     def pause_here(self, now: float) -> None:
         """Pause the target on this host alone, because machines find work on other hosts.
 
-        Only the last nowork still counts towards the next window, in case another host confirms it.
+        Only the last nowork still counts towards the next window, in case another host confirms it. Where
+        evidence is weighed, so many count that the target seems empty until a scout has found work.
         """
-        self.nowork_ends = self.nowork_ends[-1:]
+        kept = UNCONTRADICTED_MIN if self.evidence.is_weighed else 1
+        self.nowork_ends = self.nowork_ends[-kept:]
         if self.nowork_ends != self.paused_for:  # each of them counts once
             self.paused_for = self.nowork_ends
             self.back_off = host_failures.after_no_work(self.target, self.back_off, now)

@@ -516,8 +516,10 @@ def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[f
 
 def _only_here(status: TargetStatus, own: TargetRow) -> bool:
     """Return whether only this factory finds no work, while machines on other hosts have some."""
-    waits_only_here = status.one_host_waits and own.machines_waiting > 0  # so tickets are only withheld
-    are_all_answered = status.proofs + status.noworks >= status.available and not waits_only_here
+    tickets = status.available
+    if status.hosts_in_vain == 1:  # tickets that are withheld for one host have yet to be tried
+        tickets = backoff.tickets_available(status.proofs, status.gain)
+    are_all_answered = status.proofs + status.noworks >= tickets
     if status.state is not WindowState.OPEN and are_all_answered:
         return False  # the answer of the last ticket counts, whoever has it, and so does the probe's
     others_work = status.proven_running > own.proven_running

@@ -120,12 +120,15 @@ class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
     uncontradicted: int
     unproven: int
     tickets_out: int
-    """How many tickets there are. 0 during a back-off, and while too many machines wait."""
+    """How many tickets there are. 0 during a back-off. While too many machines have looked in vain, at most
+    one of them is free."""
     machines_excusing: int | None = None
     """The number of machines from which an open target's limit on noworks is calculated. Null in older
     releases, which count all machines."""
     machines_waiting: int = 0
     """The unproven machines on live factories that only wait."""
+    in_vain: int = 0
+    """Those machines, and where evidence is weighed also the ones that are `uncontradicted`."""
 
 
 class Candidate(msgspec.Struct, frozen=True):
@@ -152,7 +155,7 @@ class GrowthFacts(msgspec.Struct, frozen=True, kw_only=True):
     chance: float
     """The probability that this factory starts a machine within a second, if there is no `host_order`."""
     seems_empty: bool = False
-    """Whether so many machines wait that none starts, not even to replace one that had work."""
+    """Whether so many machines have looked in vain that at most one starts, also to replace others."""
 
 
 class HoldFacts(msgspec.Struct, frozen=True, kw_only=True):

@@ -23,6 +23,7 @@ from vacnet.agent.own_evidence import WINDOWS_KEPT, EmptyMachines
 from vacnet.agent.own_machine import EndKind
 from vacnet.api.rules import Rule
 from vacnet.config.model import Proof
+from vacnet.decide import tickets
 from vacnet.decide.host_failures import LocalBackOff
 
 EMPTY = {"empty_seconds": 100, "empty_cpu_seconds": 4}
@@ -281,6 +282,17 @@ def test_a_nowork_does_not_close_a_growing_target_whose_machines_wait_only_here(
     pilots.space["t"].space.mark_changed()
     pilots.space.decide(pilots.now)
     assert pilots.local.window.number == window_number
+
+
+@pytest.mark.parametrize(("rule_version", "seems_empty"), [(7, True), (6, False)])
+def test_a_pause_on_one_host_leaves_the_target_seeming_empty(rule_version, seems_empty):
+    pilots = Pilots(window=OPEN, other=EMPTY | running(50), rule_version=rule_version)
+    pilots.space.set_facts(holds={"t": "no more"})
+    pilots.local.nowork_ends = [NOW, NOW, NOW]
+    pilots.space["t"].space.mark_changed()
+    pilots.space.decide(NOW)
+    assert pilots.local.back_off.no_work
+    assert tickets.seems_empty(pilots.status) is seems_empty
 
 
 @pytest.mark.parametrize(("cores", "is_paused"), [(1, False), (0, True)])
