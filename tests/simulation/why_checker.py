@@ -57,8 +57,7 @@ def needs_scout(why):
     live = [one for one in why["has"] if one["live"]]
     in_vain = [one for one in live if one["machines_waiting"] or one["uncontradicted"]]
     is_one_host = len(in_vain) == 1 and any(one["proven"] for one in live if one not in in_vain)
-    waiting = window["machines_waiting"]
-    return window["unproven"] == waiting and (is_one_host or not waiting)
+    return not window["unproven"] or (window["unproven"] == window["machines_waiting"] and is_one_host)
 
 
 def allowance(why):

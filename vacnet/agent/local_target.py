@@ -64,7 +64,7 @@ class LocalTarget(msgspec.Struct):
     nowork_ends: list[float] = msgspec.field(default_factory=list)
     """When machines ended without work. Cleared when a machine that started later finds work."""
     paused_for: list[float] = msgspec.field(default_factory=list)
-    """The entry of `nowork_ends` for which the target was last paused on this host alone."""
+    """The entries of `nowork_ends` for which the target was last paused on this host alone."""
     back_off: LocalBackOff = msgspec.field(default_factory=LocalBackOff)
     back_off_code: int = 0
     """Message code of the last machine that failed here, or ended early without a proof."""
@@ -448,7 +448,7 @@ class LocalTarget(msgspec.Struct):
         """Pause the target on this host alone, because machines find work on other hosts.
 
         Only the last nowork still counts towards the next window, in case another host confirms it. Where
-        evidence is weighed, so many count that the target seems empty until a scout has found work.
+        evidence is weighed, the last two count. Otherwise a whole round of machines would start at once.
         """
         kept = UNCONTRADICTED_MIN if self.evidence.is_weighed else 1
         self.nowork_ends = self.nowork_ends[-kept:]

@@ -210,14 +210,19 @@ def _tickets(why: Why) -> list[str]:
         return [f"none until the back-off ends, then one ticket for the probe. {_candidates(why)}"]
     count = 1 + (window.gain + 1) * window.proofs
     out = f"1 + (gain {window.gain} + 1) x {plural(window.proofs, 'proof')} = {plural(count, 'ticket')}"
-    if window.proofs and too_many_in_vain(window.proofs, window.in_vain):
+    if window.proofs and too_many_in_vain(window.proofs, _in_vain(why)):
         free = "only one" if window.tickets_out else "none"
-        excess = f"{window.in_vain} without work > {plural(window.proofs, 'proof')} / {PROOFS_PER_NOWORK}"
+        excess = f"{_in_vain(why)} without work > {plural(window.proofs, 'proof')} / {PROOFS_PER_NOWORK}"
         return [f"{free} while {excess}; otherwise {out}"]
     if why.next_ticket < 0:
         return [f"{out}, all taken; the next proof adds {window.gain + 1} more"]
     free = f"the next free ticket is number {why.next_ticket} (numbering starts at 0)"
     return [f"{out}; {free}. {_candidates(why)}"]
+
+
+def _in_vain(why: Why) -> int:
+    """An older factory tells only of those that wait."""
+    return max(why.window.in_vain, why.window.machines_waiting)
 
 
 def _candidates(why: Why) -> str:
@@ -275,9 +280,8 @@ def _allowance(why: Why, growth: GrowthFacts) -> str:
     """Return how many unproven machines an open target without a count may have."""
     waiting = why.window.machines_waiting
     if growth.seems_empty:
-        more = "only one more machine" if growth.allowance else "0"
-        cause = f"{why.window.in_vain} without work, beside {why.window.unproven} unproven"
-        return f"{more}, and no successors, because the queue seems empty: {cause}"
+        cause = f"{_in_vain(why)} without work, beside {why.window.unproven} unproven"
+        return f"{growth.allowance:g}, because the queue seems empty: {cause}"
     least = f"{ALLOWANCE_MIN}, {ALLOWANCE_PART:.0%} of {growth.processors} processors"
     earlier = sum(one.proven_earlier for one in why.has)
     proven = f"{growth.proven} proven" + (f" (without {earlier} of earlier windows)" if earlier else "")

@@ -482,7 +482,7 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     empty_cpu_seconds: float = 0.0
     """These four are explained in `TargetRow`."""
     noworks_in_vain: int = 0
-    """The same as `uncontradicted` where evidence is weighed, and 0 elsewhere."""
+    """The part of `uncontradicted` that holds the target back; 0 unless evidence is weighed."""
     hosts_in_vain: int = 0
     proven_beside_in_vain: int = 0
     """The live factories that have machines `in_vain`, and their part of `proven_running`."""
@@ -494,14 +494,18 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
         return self.machines_waiting + self.noworks_in_vain
 
     @property
+    def is_one_host_in_vain(self) -> bool:
+        """Whether those machines are all on one host, while others have work. That host may be the cause."""
+        is_one = self.in_vain > 0 and self.hosts_in_vain == 1
+        return is_one and self.proven_beside_in_vain < self.proven_running
+
+    @property
     def needs_scout(self) -> bool:
         """Whether one machine should look for work, although too many have looked in vain.
 
-        It should if none waits, because no news would come. And it should if they are all on one host while
-        others have work, because that host may be the cause.
+        It should if no news would come otherwise, or if only one host's machines are there to bring it.
         """
-        is_one_host = self.hosts_in_vain == 1 and self.proven_beside_in_vain < self.proven_running
-        return self.unproven == self.machines_waiting and (is_one_host or not self.machines_waiting)
+        return not self.unproven or (self.unproven == self.machines_waiting and self.is_one_host_in_vain)
 
     @property
     def seconds_to_show_work(self) -> float:
@@ -546,9 +550,11 @@ def status_from_totals(
     proof_at, proof_started_at, proof_age_seconds, nowork_life_seconds, answer, answered_at, *_ = (
         totals.maxima
     )
+    sums = totals.sums
     gain = gain_of(target, scale, proof_at - proof_started_at if proof_started_at > NEVER else 0.0)
-    state = state_of(window, totals.sums.proofs, gain, now)
-    available = 0 if state is WindowState.BACK_OFF else tickets_available(totals.sums.proofs, gain)
+    state = state_of(window, sums.proofs, gain, now)
+    available = 0 if state is WindowState.BACK_OFF else tickets_available(sums.proofs, gain)
+    noworks_in_vain = sums.uncontradicted if window.open else min(sums.uncontradicted, sums.noworks)
     status = TargetStatus(
         target=target,
         window=window,
@@ -568,8 +574,8 @@ def status_from_totals(
         answer=answer,
         answered_at=answered_at,
         jobs_set_aside=max(totals.set_aside.values(), default=0),
-        noworks_in_vain=totals.sums.uncontradicted if scale.weighs_evidence else 0,
-        **totals.sums._asdict(),
+        noworks_in_vain=noworks_in_vain if scale.weighs_evidence else 0,
+        **sums._asdict(),
     )
     if available > 1 and not window.open and too_many_in_vain(status.proofs, status.in_vain):
         return _with_tickets_withheld(status)

@@ -200,8 +200,13 @@ def proven(status: TargetStatus) -> int:
 
 
 def seems_empty(status: TargetStatus) -> bool:
-    """Return whether most of an open target's new machines look in vain, so that at most a scout starts."""
+    """Return whether most of an open target's new machines look in vain, so that it does not grow."""
     return status.in_vain >= max(UNCONTRADICTED_MIN, status.unproven / 2)
+
+
+def may_have_successors(status: TargetStatus) -> bool:
+    """Return whether machines that had work are replaced. One host that cannot reach the queue stops none."""
+    return status.is_one_host_in_vain or not seems_empty(status)
 
 
 def looking(status: TargetStatus) -> int:

@@ -88,11 +88,12 @@ def describe_waiting(status: TargetStatus) -> str:
     """Return how machines without work hold back a growing or open target; empty if they do not."""
     if status.state not in {WindowState.GROWING, WindowState.OPEN}:
         return ""
-    found = "have found no work" if status.noworks_in_vain else "only wait for work"
+    found = "have looked for work in vain" if status.noworks_in_vain else "only wait for work"
     waiting = f"{status.in_vain} machines {found}"  # a single one holds nothing back
     is_open = status.state is WindowState.OPEN
     if seems_empty(status) if is_open else too_many_in_vain(status.proofs, status.in_vain):
-        return f"{waiting}, so {'only one more starts' if status.needs_scout else 'no more start'} for now"
+        has_few = status.needs_scout or status.is_one_host_in_vain if is_open else status.available
+        return f"{waiting}, so {'few' if has_few else 'no'} more start for now"
     is_slowed = is_open and too_many_in_vain(proven(status), status.machines_waiting)
     return f"{waiting}, so few more start for now" if is_slowed else ""
 

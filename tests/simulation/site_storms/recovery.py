@@ -2,7 +2,7 @@
 
 Each target in turn gets as many jobs as the site surely has room for. They run until the last one is taken,
 so a host that still holds back is noticed. Then comes one job whose machine hangs, which shows whether the
-site has become too patient.
+site has become too patient. Only a target whose pilots hung gets longer: until it has forgotten them.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ def check_recovery(storm):
     windows = _windows_after_hangs(storm)
     _be_calm(fresh, FRESH_SECONDS, has_trickle)
     _be_calm(storm, HOUR, has_trickle)
-    _await_forgetting(storm, windows)
     for target in storm.targets.values():
         if machines := room_for(storm, target):
+            _await_forgetting(storm, [one for one in windows if one[0].target.name == target.name])
             _compare(
                 storm, fresh, target, machines * target.jobs_per_machine(target.min_processors), hangs=False
             )

@@ -295,6 +295,26 @@ def test_a_pause_on_one_host_leaves_the_target_seeming_empty(rule_version, seems
     assert tickets.seems_empty(pilots.status) is seems_empty
 
 
+def test_a_host_that_has_paused_a_target_does_not_close_it_when_the_jobs_elsewhere_end():
+    space = SmallSpace(window=OPEN)
+    space.add_factory("other", make_row(OPEN, **running(3)))
+    space.set_facts(holds={"t": "no more"})
+    space["t"].local.nowork_ends = [NOW, NOW]
+    space.decide(NOW)
+    space.add_factory("other", make_row(OPEN, machines_running=3, unproven=3, successors=3))
+    space.decide(NOW + 1)
+    assert space["t"].local.window.number == OPEN.number
+
+
+def test_machines_get_successors_beside_a_host_that_finds_no_work_and_is_still_looking():
+    space = SmallSpace(window=OPEN)
+    space.add_factory("sound", make_row(OPEN, **running(200)))
+    space.add_factory("broken", make_row(OPEN, machines_running=1, unproven=1, uncontradicted=2))
+    space["t"].local.vacancies = [NOW + 100] * 8
+    space.run(10)
+    assert len(space.started()) == 8
+
+
 @pytest.mark.parametrize(("cores", "is_paused"), [(1, False), (0, True)])
 def test_after_a_pause_for_finding_no_work_only_a_machine_without_evidence_is_on_trial(cores, is_paused):
     pilots = Pilots()

@@ -288,7 +288,7 @@ def test_the_gain_follows_how_long_the_last_proof_took(seconds, gain):
     ],
 )
 def test_no_ticket_is_given_out_while_many_machines_only_wait(proofs, waiting, state, available):
-    row = TargetRow(target="t", window=PROBING, proofs=proofs, machines_waiting=waiting)
+    row = TargetRow(target="t", window=PROBING, proofs=proofs, unproven=waiting, machines_waiting=waiting)
     totals = TargetTotals(PROBING.identity, [TargetReport("a", live=True, keeps_tickets=True, row=row)])
     status = status_from_totals(TARGET, PROBING, totals, NOW)
     assert (status.state, status.available) == (state, available)
@@ -306,9 +306,16 @@ def test_no_ticket_is_given_out_while_many_machines_only_wait(proofs, waiting, s
 def test_machines_that_ended_without_work_go_on_withholding_tickets(first, second, weighs_evidence, free):
     reports = []
     for name, (waiting, ended) in {"a": first, "b": second}.items():
-        counts = {"unproven": waiting, "machines_waiting": waiting, "uncontradicted": ended}
+        counts = {"unproven": waiting, "machines_waiting": waiting, "uncontradicted": ended, "noworks": ended}
         row = TargetRow(target="t", window=PROBING, proofs=2, proven_running=2, tickets=0b1011, **counts)
         reports.append(TargetReport(name, live=True, keeps_tickets=True, row=row))
     totals = TargetTotals(PROBING.identity, reports)
     status = status_from_totals(TARGET, PROBING, totals, NOW, Scale(weighs_evidence=weighs_evidence))
     assert list(free_tickets(status)) == free
+
+
+def test_machines_of_an_earlier_window_that_end_without_work_withhold_no_ticket():
+    row = TargetRow(target="t", window=PROBING, proofs=4, tickets=0b1111, uncontradicted=2)
+    totals = TargetTotals(PROBING.identity, [TargetReport("a", live=True, keeps_tickets=True, row=row)])
+    status = status_from_totals(TARGET, PROBING, totals, NOW, Scale(weighs_evidence=True))
+    assert list(free_tickets(status)) == [4, 5, 6, 7, 8]
