@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from tests.unit.cli.push_site import APP, PushSite, check_wording, listing, set_version, version, write
-from vacnet.cli.push import run
 from vacnet.exits import Exit
 from vacnet.site.push import destination, plan
 from vacnet.site.push.far.messages import PIECE_BYTES, Stage, Switch
@@ -267,10 +266,10 @@ def test_a_dry_run_a_no_and_a_missing_terminal_change_nothing(site, monkeypatch)
     assert dry.returncode == Exit.OK
     assert site.run().returncode == Exit.WRONG_USE
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
-    monkeypatch.setattr(run, "ask", lambda _question: False)
+    monkeypatch.setattr("vacnet.cli.hosts.site.ask", lambda _question: False)
     assert site.run().returncode == Exit.FAILED
     assert everything(site) == before
-    monkeypatch.setattr(run, "ask", lambda _question: True)
+    monkeypatch.setattr("vacnet.cli.hosts.site.ask", lambda _question: True)
     assert site.run().returncode == Exit.OK
     assert site.versions() == [2, 2, 2]
 

@@ -51,16 +51,12 @@ def allow(*, user: str = "root", yes: bool = False) -> None:
         user: The user on this host whose ssh configuration and keys are used.
         yes: Do not ask for confirmation.
     """
-    from vacnet.cli.hosts.site import ask, confirm, find_site  # late: only this command needs them
+    from vacnet.cli.hosts.site import confirm, find_site, require_consent  # late: only needed here
 
     _check_host()
     account = _account(user)
     output.print_message(PRICE.format(user=user))
-    if not (yes or sys.stdin.isatty()):
-        text = "nothing was changed, because there is no terminal to ask for confirmation"
-        raise UsageError("delivery.no-terminal", text, "add --yes")
-    if not (yes or ask("Allow this host to deliver pushes?")):
-        raise CommandError("delivery.declined", "nothing was changed")
+    require_consent("Allow this host to deliver pushes?", "delivery", yes=yes)
     confirm(find_site((), LOCAL))
     _check_logins(account)
     if _systemctl("cat", TEMPLATE, must_succeed=False).returncode:

@@ -107,6 +107,15 @@ def _save_confirmed(site: Site, hosts: Sequence[Host]) -> None:
         output.print_message(f"vacnet: your answer could not be saved: {error.filename}: {error.strerror}")
 
 
+def require_consent(question: str, subject: str, *, yes: bool) -> None:
+    """Raise an error, whose code begins with `subject`, unless the admin has passed --yes or answers yes."""
+    if not yes and not sys.stdin.isatty():
+        text = "nothing was changed, because there is no terminal to ask for confirmation"
+        raise UsageError(f"{subject}.no-terminal", text, "add --yes")
+    if not yes and not ask(question):
+        raise CommandError(f"{subject}.declined", "nothing was changed")
+
+
 def ask(question: str) -> bool:
     """Return whether the admin answers yes; False without a terminal."""
     if not sys.stdin.isatty():

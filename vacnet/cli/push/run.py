@@ -14,9 +14,9 @@ import msgspec
 
 from vacnet.cli import output
 from vacnet.cli.checks.settings import host_problems
-from vacnet.cli.hosts.site import ask, ssh_lines
+from vacnet.cli.hosts.site import require_consent, ssh_lines
 from vacnet.cli.push import report
-from vacnet.command_errors import CommandError, UsageError
+from vacnet.command_errors import CommandError
 from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
 from vacnet.gossip.liveness import Liveness
@@ -113,7 +113,7 @@ def push_to_site(site: Site, choices: Choices, replaces: Push | None = None) -> 
         say((*report.plan_lines(plan, contents), *installs, *report.failure_lines(plan.others)))
         told = {host for host in hosts.all if host.error}
         if not choices.dry_run and (installs or any(host.survey.differing for host in plan.due)):
-            _ask(yes=choices.yes)
+            require_consent("Make these changes?", "push", yes=choices.yes)
         may_go_on = True
         if installs and not choices.dry_run:
             may_go_on = hosts.upgrade(_on_upgraded)
@@ -203,17 +203,6 @@ def _author(factory: str) -> str:
     with suppress(KeyError, OSError):  # this user has no name
         user = user or getpass.getuser()
     return f"{user or os.getuid()}@{factory}"
-
-
-def _ask(*, yes: bool) -> None:
-    if not yes and not sys.stdin.isatty():
-        raise UsageError(
-            "push.no-terminal",
-            "nothing was changed, because there is no terminal to ask for confirmation",
-            "add --yes",
-        )
-    if not yes and not ask("Make these changes?"):
-        raise CommandError("push.declined", "nothing was changed")
 
 
 def _working_directory() -> Path | None:
