@@ -62,7 +62,7 @@ def test_a_site_that_subscribes_gets_the_targets_of_the_pipe(site) -> None:
     site.words["/etc/grid-security/certificates"] = "/etc/ssl/certs"
     site.do(START)
     _, listed = map(site.do, blocks_of(DOCS / "grid-sites/pilots.md"))
-    assert re.findall(r"experiment-(\w+) .*50%", listed) == ["container", "vm"], listed
+    assert re.findall(r"experiment-(\w+) +(\w+)", listed) == [("container", "docker"), ("vm", "vm")], listed
 
 
 @pytest.mark.slow
