@@ -201,6 +201,7 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts, month):
         "vacnet drain --reason TEXT": "{}; vacnet undrain",  # a later command waits for all drains
         "vacnet config push --undo": "echo >>/etc/vacnet/conf.d/shop.toml; vacnet config push --yes\n{}",
         "vacnet logs shop --space --follow --tail 0": "timeout 10 {} || [ $? = 124 ]",
+        "vacnet delivery run": "timeout 10 {} || [ $? = 124 ]",
         # This site's machines are processes. `libvirt/test_vm_screen.py` saves real screens.
         **{f"vacnet logs {name} --screen FILE": WITHOUT_SCREEN for name in ("MACHINE", "vac02-01")},
         # The pages only name these.
