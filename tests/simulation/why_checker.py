@@ -37,42 +37,37 @@ def state(window, queue):
 
 
 def state_by_machines(window):
-    if window["open"] or (window["ends_in"] <= 0 and out(window) >= TICKETS and not is_withheld(window)):
+    if window["open"] or (window["ends_in"] <= 0 and out(window) >= TICKETS):
         return "open"
     if window["ends_in"] > 0:
         return "back-off"
     return "growing" if window["proofs"] else "probing"
 
 
-def too_many(machines, working):
-    return machines >= UNCONTRADICTED_MIN and machines > working / PROOFS_PER_NOWORK
+def too_many_wait(window, working):
+    waiting = window["machines_waiting"]
+    return waiting >= UNCONTRADICTED_MIN and waiting > working / PROOFS_PER_NOWORK
 
 
-def seems_empty(window):
-    return window["in_vain"] >= max(UNCONTRADICTED_MIN, window["unproven"] / 2)
-
-
-def needs_scout(why):
+def seems_empty(why):
     window = why["window"]
     live = [one for one in why["has"] if one["live"]]
-    in_vain = [one for one in live if one["machines_waiting"] or one["uncontradicted"]]
-    is_one_host = len(in_vain) == 1 and any(one["proven"] for one in live if one not in in_vain)
-    return not window["unproven"] or (window["unproven"] == window["machines_waiting"] and is_one_host)
+    hosts = sum(one["machines_waiting"] > 0 for one in live)
+    if hosts == 1 and any(one["proven"] and not one["machines_waiting"] for one in live):
+        return False
+    return window["machines_waiting"] >= max(UNCONTRADICTED_MIN, window["unproven"] / 2)
 
 
-def allowance(why):
-    window, growth = why["window"], why["growth"]
+def allowance(window, growth):
     if growth["seems_empty"]:
-        return growth["unproven"] + 1 if needs_scout(why) else 0
-    is_slowed = too_many(window["machines_waiting"], growth["proven"])
-    return max(4, 0.05 * growth["processors"], 0 if is_slowed else window["gain"] * growth["proven"])
-
-
-def is_withheld(window):
-    return window["proofs"] and not window["open"] and too_many(window["in_vain"], window["proofs"])
+        return 0
+    gained = 0 if too_many_wait(window, growth["proven"]) else window["gain"] * growth["proven"]
+    return max(4, 0.05 * growth["processors"], gained)
 
 
 def out(window):
+    if window["proofs"] and not window["open"] and too_many_wait(window, window["proofs"]):
+        return 0
     return min(TICKETS, 1 + int(window["gain"] + 1) * int(window["proofs"]))
 
 
@@ -81,10 +76,8 @@ def next_ticket(why):
         return 0
     if why["window"]["state"] == "empty":
         return -1
-    free = sorted(set(range(out(why["window"]))) - {one for has in why["has"] for one in has["tickets"]})
-    if is_withheld(why["window"]):
-        free = free[:1] if needs_scout(why) else []
-    return min(set(free) - {has["claim"] for has in why["has"]}, default=-1)
+    gone = {ticket for has in why["has"] for ticket in [*has["tickets"], has["claim"]]}
+    return min(set(range(out(why["window"]))) - gone, default=-1)
 
 
 def order(why):
@@ -155,8 +148,8 @@ def wrong(why):
     found += ["host_order"] if why["host_order"] and set(why["host_order"]) != able else []
     found += ["candidates"] if ([] if why["host_order"] else order(why)) != why["candidates"] else []
     if growth:
-        allowed = allowance(why)
-        found += ["seems_empty"] if seems_empty(window) != growth["seems_empty"] else []
+        allowed = allowance(window, growth)
+        found += ["seems_empty"] if seems_empty(why) != growth["seems_empty"] else []
         chance = (allowed - growth["unproven"]) / max(1, growth["candidates"])
         if (queue := why["queue"]) and queue["waiting"] is not None:
             allowed = queue["waiting"]

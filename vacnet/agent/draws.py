@@ -105,7 +105,7 @@ class Draws(msgspec.Struct, frozen=True):
             target.reason = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.demand.waiting})
             return False
         has_successors = not status.demand.is_known and self.members.rules.by_size
-        if has_successors and target.local.open_vacancies(self.now) and tickets.may_have_successors(status):
+        if has_successors and target.local.open_vacancies(self.now) and not tickets.seems_empty(status):
             return True
         seconds = min(tickets.DRAW_SECONDS, self.now - target.drawn_at)
         target.drawn_at = self.now

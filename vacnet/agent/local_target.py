@@ -35,7 +35,6 @@ from vacnet.agent.queues.own_jobs import OwnJobs
 from vacnet.agent.self_check import SelfCheck
 from vacnet.config.model import Proof, Target
 from vacnet.decide import host_failures
-from vacnet.decide.backoff import UNCONTRADICTED_MIN
 from vacnet.decide.evidence import comparison_of
 from vacnet.decide.host_failures import LocalBackOff
 from vacnet.decide.host_order import Fitness
@@ -64,7 +63,7 @@ class LocalTarget(msgspec.Struct):
     nowork_ends: list[float] = msgspec.field(default_factory=list)
     """When machines ended without work. Cleared when a machine that started later finds work."""
     paused_for: list[float] = msgspec.field(default_factory=list)
-    """The entries of `nowork_ends` for which the target was last paused on this host alone."""
+    """The entry of `nowork_ends` for which the target was last paused on this host alone."""
     back_off: LocalBackOff = msgspec.field(default_factory=LocalBackOff)
     back_off_code: int = 0
     """Message code of the last machine that failed here, or ended early without a proof."""
@@ -447,11 +446,9 @@ class LocalTarget(msgspec.Struct):
     def pause_here(self, now: float) -> None:
         """Pause the target on this host alone, because machines find work on other hosts.
 
-        Only the last nowork still counts towards the next window, in case another host confirms it. Where
-        evidence is weighed, the last two count. Otherwise a whole round of machines would start at once.
+        Only the last nowork still counts towards the next window, in case another host confirms it.
         """
-        kept = UNCONTRADICTED_MIN if self.evidence.is_weighed else 1
-        self.nowork_ends = self.nowork_ends[-kept:]
+        self.nowork_ends = self.nowork_ends[-1:]
         if self.nowork_ends != self.paused_for:  # each of them counts once
             self.paused_for = self.nowork_ends
             self.back_off = host_failures.after_no_work(self.target, self.back_off, now)

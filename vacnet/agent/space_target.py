@@ -379,7 +379,7 @@ class SpaceTarget(msgspec.Struct):
             return status
         if not fails and self._another_host_tries(status, own.row):
             return status
-        if not fails and (_only_here(status, own.row) or self._has_paused_for_all_noworks(status)):
+        if not fails and _only_here(status, own.row):
             local.pause_here(now)
         else:
             started_at = status.proof_started_at
@@ -392,11 +392,6 @@ class SpaceTarget(msgspec.Struct):
             stayed = max(status.jobs_set_aside, local.jobs.set_aside.stayed)
             self._open(window, 0 if fails or local.jobs.has_target_error else stayed, now)
         return self._count(settings, now)
-
-    def _has_paused_for_all_noworks(self, status: TargetStatus) -> bool:
-        """Return whether an open target has no nowork but those for which this host has already paused it."""
-        ends = self.local.nowork_ends
-        return status.window.open and ends == self.local.paused_for and status.uncontradicted == len(ends)
 
     def _open(self, window: BackoffWindow, jobs_set_aside: int, now: float) -> None:
         is_new = window.identity != self.local.window.identity
@@ -521,10 +516,8 @@ def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[f
 
 def _only_here(status: TargetStatus, own: TargetRow) -> bool:
     """Return whether only this factory finds no work, while machines on other hosts have some."""
-    tickets = status.available
-    if status.is_one_host_in_vain:  # tickets that are withheld for one host have yet to be tried
-        tickets = backoff.tickets_available(status.proofs, status.gain)
-    are_all_answered = status.proofs + status.noworks >= tickets
+    waits_only_here = status.one_host_waits and own.machines_waiting > 0  # so tickets are only withheld
+    are_all_answered = status.proofs + status.noworks >= status.available and not waits_only_here
     if status.state is not WindowState.OPEN and are_all_answered:
         return False  # the answer of the last ticket counts, whoever has it, and so does the probe's
     others_work = status.proven_running > own.proven_running

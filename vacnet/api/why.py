@@ -120,15 +120,12 @@ class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
     uncontradicted: int
     unproven: int
     tickets_out: int
-    """How many tickets there are. 0 during a back-off. While too many machines have looked in vain, it is 0
-    too, or ends with the first free ticket."""
+    """How many tickets there are. 0 during a back-off, and while too many machines wait."""
     machines_excusing: int | None = None
     """The number of machines from which an open target's limit on noworks is calculated. Null in older
     releases, which count all machines."""
     machines_waiting: int = 0
     """The unproven machines on live factories that only wait."""
-    in_vain: int = 0
-    """Those machines, and the ones in `uncontradicted` that hold the target back as they do."""
 
 
 class Candidate(msgspec.Struct, frozen=True):
@@ -155,7 +152,7 @@ class GrowthFacts(msgspec.Struct, frozen=True, kw_only=True):
     chance: float
     """The probability that this factory starts a machine within a second, if there is no `host_order`."""
     seems_empty: bool = False
-    """Whether so many machines have looked in vain that the allowance has room for one at most."""
+    """Whether so many machines wait that none starts, not even to replace one that had work."""
 
 
 class HoldFacts(msgspec.Struct, frozen=True, kw_only=True):

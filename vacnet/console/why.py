@@ -21,7 +21,7 @@ from vacnet.decide.backoff import (
     PROOFS_PER_NOWORK,
     UNCONTRADICTED_MIN,
     WindowState,
-    too_many_in_vain,
+    too_many_waiting,
     uncontradicted_limit,
 )
 from vacnet.decide.shares import Choice, Deficit
@@ -210,19 +210,16 @@ def _tickets(why: Why) -> list[str]:
         return [f"none until the back-off ends, then one ticket for the probe. {_candidates(why)}"]
     count = 1 + (window.gain + 1) * window.proofs
     out = f"1 + (gain {window.gain} + 1) x {plural(window.proofs, 'proof')} = {plural(count, 'ticket')}"
-    if window.proofs and too_many_in_vain(window.proofs, _in_vain(why)):
-        free = "only one" if window.tickets_out else "none"
-        excess = f"{_in_vain(why)} without work > {plural(window.proofs, 'proof')} / {PROOFS_PER_NOWORK}"
-        return [f"{free} while {excess}; otherwise {out}"]
+    if window.machines_waiting and not window.tickets_out:
+        return [f"none while {_too_many_waiting(why, plural(window.proofs, 'proof'))}; otherwise {out}"]
     if why.next_ticket < 0:
         return [f"{out}, all taken; the next proof adds {window.gain + 1} more"]
     free = f"the next free ticket is number {why.next_ticket} (numbering starts at 0)"
     return [f"{out}; {free}. {_candidates(why)}"]
 
 
-def _in_vain(why: Why) -> int:
-    """An older factory tells only of those that wait."""
-    return max(why.window.in_vain, why.window.machines_waiting)
+def _too_many_waiting(why: Why, working: str) -> str:
+    return f"{why.window.machines_waiting} waiting > {working} / {PROOFS_PER_NOWORK}"
 
 
 def _candidates(why: Why) -> str:
@@ -280,14 +277,12 @@ def _allowance(why: Why, growth: GrowthFacts) -> str:
     """Return how many unproven machines an open target without a count may have."""
     waiting = why.window.machines_waiting
     if growth.seems_empty:
-        cause = f"{_in_vain(why)} without work, beside {why.window.unproven} unproven"
-        return f"{growth.allowance:g}, because the queue seems empty: {cause}"
+        return f"0, and no successors, because too many only wait: {waiting} of {why.window.unproven}"
     least = f"{ALLOWANCE_MIN}, {ALLOWANCE_PART:.0%} of {growth.processors} processors"
     earlier = sum(one.proven_earlier for one in why.has)
     proven = f"{growth.proven} proven" + (f" (without {earlier} of earlier windows)" if earlier else "")
-    if too_many_in_vain(growth.proven, waiting):
-        excess = f"{waiting} waiting > {proven} / {PROOFS_PER_NOWORK}"
-        return f"max({least}) = {growth.allowance:g}, with no gain because {excess}"
+    if too_many_waiting(growth.proven, waiting):
+        return f"max({least}) = {growth.allowance:g}, with no gain because {_too_many_waiting(why, proven)}"
     return f"max({least}, gain {why.window.gain} x {proven}) = {growth.allowance:g}"
 
 

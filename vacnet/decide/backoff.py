@@ -108,12 +108,12 @@ def too_many_noworks(proofs: int, noworks: int) -> bool:
     return noworks * PROOFS_PER_NOWORK > proofs
 
 
-def too_many_in_vain(proofs: int, in_vain: int) -> bool:
-    """Return whether so many machines have looked for work in vain that the target should not grow.
+def too_many_waiting(proofs: int, waiting: int) -> bool:
+    """Return whether so many machines wait that the target should not grow. They may yet find work.
 
     A single one may be a stray, and only a machine that starts after it can show that.
     """
-    return in_vain >= UNCONTRADICTED_MIN and too_many_noworks(proofs, in_vain)
+    return waiting >= UNCONTRADICTED_MIN and too_many_noworks(proofs, waiting)
 
 
 def uncontradicted_limit(unproven: int, machines: int) -> float:

@@ -28,7 +28,7 @@ from vacnet.decide.backoff import (
     gain_of,
     state_of,
     tickets_available,
-    too_many_in_vain,
+    too_many_waiting,
 )
 from vacnet.decide.demand import Demand
 from vacnet.decide.rollout import is_under_way
@@ -94,8 +94,8 @@ class Sums(NamedTuple):
     work_lost: float = 0.0
     machines_waiting: int = 0
     proven_earlier: int = 0
-    hosts_in_vain: int = 0
-    proven_beside_in_vain: int = 0
+    hosts_waiting: int = 0
+    proven_beside_waiting: int = 0
 
 
 class QueueAnswer(NamedTuple):
@@ -233,10 +233,6 @@ class TargetTotals:
         return reduce(operator.or_, held, 0)
 
 
-def _looked_in_vain(row: TargetRow, identity: WindowIdentity) -> bool:
-    return bool(row.machines_waiting or (row.uncontradicted and row.window.identity == identity))
-
-
 def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
     unproven = successors = proven = running = starting = processors = awaited = starts = jobs = doubted = 0
@@ -264,8 +260,8 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         work += taken * report.weight
         if report.keeps_tickets and (row.proofs or row.noworks or row.uncontradicted):
             counted.append(report)
+    waiting = [report.row for report in reports if report.row.machines_waiting and report.live]
     counted = [report for report in counted if report.row.window.identity == identity]
-    in_vain = [report.row for report in reports if report.live and _looked_in_vain(report.row, identity)]
     return Sums(
         proofs=sum(report.row.proofs for report in counted),
         noworks=sum(report.row.noworks for report in counted),
@@ -283,10 +279,10 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         launched=starts,
         jobs_unproven=jobs,
         jobs_doubted=doubted,
-        machines_waiting=sum(row.machines_waiting for row in in_vain),
+        machines_waiting=sum(row.machines_waiting for row in waiting),
         proven_earlier=proven_earlier,
-        hosts_in_vain=len(in_vain),
-        proven_beside_in_vain=sum(row.proven_running for row in in_vain),
+        hosts_waiting=len(waiting),
+        proven_beside_waiting=sum(row.proven_running for row in waiting),
         **_sums_of_workers(reports),
         **_sums_in_doubt(reports),
     )
@@ -481,31 +477,15 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     empty_seconds: float = 0.0
     empty_cpu_seconds: float = 0.0
     """These four are explained in `TargetRow`."""
-    noworks_in_vain: int = 0
-    """The part of `uncontradicted` that holds the target back; 0 unless evidence is weighed."""
-    hosts_in_vain: int = 0
-    proven_beside_in_vain: int = 0
-    """The live factories that have machines `in_vain`, and their part of `proven_running`."""
+    hosts_waiting: int = 0
+    proven_beside_waiting: int = 0
+    """The live factories that have machines that wait, and their part of `proven_running`."""
     demand: Demand = Demand()
 
     @property
-    def in_vain(self) -> int:
-        """How many machines have looked for work in vain. One that waited still counts when it has ended."""
-        return self.machines_waiting + self.noworks_in_vain
-
-    @property
-    def is_one_host_in_vain(self) -> bool:
-        """Whether those machines are all on one host, while others have work. That host may be the cause."""
-        is_one = self.in_vain > 0 and self.hosts_in_vain == 1
-        return is_one and self.proven_beside_in_vain < self.proven_running
-
-    @property
-    def needs_scout(self) -> bool:
-        """Whether one machine should look for work, although too many have looked in vain.
-
-        It should if no news would come otherwise, or if only one host's machines are there to bring it.
-        """
-        return not self.unproven or (self.unproven == self.machines_waiting and self.is_one_host_in_vain)
+    def one_host_waits(self) -> bool:
+        """Whether machines wait on a single host, while others have work. That host may be the cause."""
+        return self.hosts_waiting == 1 and self.proven_beside_waiting < self.proven_running
 
     @property
     def seconds_to_show_work(self) -> float:
@@ -550,12 +530,17 @@ def status_from_totals(
     proof_at, proof_started_at, proof_age_seconds, nowork_life_seconds, answer, answered_at, *_ = (
         totals.maxima
     )
-    sums = totals.sums
     gain = gain_of(target, scale, proof_at - proof_started_at if proof_started_at > NEVER else 0.0)
-    state = state_of(window, sums.proofs, gain, now)
-    available = 0 if state is WindowState.BACK_OFF else tickets_available(sums.proofs, gain)
-    noworks_in_vain = sums.uncontradicted if window.open else min(sums.uncontradicted, sums.noworks)
-    status = TargetStatus(
+    state = state_of(window, totals.sums.proofs, gain, now)
+    available = 0 if state is WindowState.BACK_OFF else tickets_available(totals.sums.proofs, gain)
+    if (
+        available > 1
+        and not window.open
+        and too_many_waiting(totals.sums.proofs, totals.sums.machines_waiting)
+    ):
+        state = WindowState.GROWING
+        available = 0
+    return TargetStatus(
         target=target,
         window=window,
         state=state,
@@ -574,19 +559,8 @@ def status_from_totals(
         answer=answer,
         answered_at=answered_at,
         jobs_set_aside=max(totals.set_aside.values(), default=0),
-        noworks_in_vain=noworks_in_vain if scale.weighs_evidence else 0,
-        **sums._asdict(),
+        **totals.sums._asdict(),
     )
-    if available > 1 and not window.open and too_many_in_vain(status.proofs, status.in_vain):
-        return _with_tickets_withheld(status)
-    return status
-
-
-def _with_tickets_withheld(status: TargetStatus) -> TargetStatus:
-    """Return the status without free tickets, except the lowest one for a scout."""
-    free = (ticket for ticket in range(status.available) if not status.taken >> ticket & 1)
-    available = next(free, -1) + 1 if status.needs_scout else 0
-    return replace(status, state=WindowState.GROWING, available=available)
 
 
 def _claims(reports: Iterable[TargetReport], target: Target, now: float) -> tuple[Claim, ...]:

@@ -21,7 +21,7 @@ from functools import lru_cache
 import msgspec
 
 from vacnet.config.model import Target
-from vacnet.decide.backoff import UNCONTRADICTED_MIN, WindowState, too_many_in_vain
+from vacnet.decide.backoff import UNCONTRADICTED_MIN, WindowState, too_many_waiting
 from vacnet.decide.target_status import Claim, TargetStatus
 from vacnet.gossip.rows import NO_CLAIM, BackoffWindow, initial_window
 
@@ -200,13 +200,9 @@ def proven(status: TargetStatus) -> int:
 
 
 def seems_empty(status: TargetStatus) -> bool:
-    """Return whether most of an open target's new machines look in vain, so that it does not grow."""
-    return status.in_vain >= max(UNCONTRADICTED_MIN, status.unproven / 2)
-
-
-def may_have_successors(status: TargetStatus) -> bool:
-    """Return whether machines that had work are replaced. One host that cannot reach the queue stops none."""
-    return status.is_one_host_in_vain or not seems_empty(status)
+    """Return whether most of an open target's new machines only wait, so that no further one starts."""
+    most_wait = status.machines_waiting >= max(UNCONTRADICTED_MIN, status.unproven / 2)
+    return most_wait and not status.one_host_waits
 
 
 def looking(status: TargetStatus) -> int:
@@ -220,9 +216,9 @@ def allowance(status: TargetStatus, processors: int) -> float:
     if status.demand.is_known:
         return status.demand.waiting
     if seems_empty(status):
-        return looking(status) + 1 if status.needs_scout else 0
+        return 0
     least = max(ALLOWANCE_MIN, ALLOWANCE_PART * processors)
-    if too_many_in_vain(proven(status), status.machines_waiting):
+    if too_many_waiting(proven(status), status.machines_waiting):
         return least
     return max(least, status.gain * proven(status))
 

@@ -15,7 +15,7 @@ from vacnet.agent.constraints import CONSTRAINTS, Blocked, StartCheck
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Decision, Reason, Rule
 from vacnet.config.model import Target
-from vacnet.decide.backoff import WindowState, too_many_in_vain
+from vacnet.decide.backoff import WindowState, too_many_waiting
 from vacnet.decide.demand import DemandKind
 from vacnet.decide.host_order import Fitness
 from vacnet.decide.placement import GB, Resources
@@ -85,16 +85,14 @@ def describe_cap(status: TargetStatus, claims: Sequence[Claim] = (), claimed: in
 
 
 def describe_waiting(status: TargetStatus) -> str:
-    """Return how machines without work hold back a growing or open target; empty if they do not."""
-    if status.state not in {WindowState.GROWING, WindowState.OPEN}:
+    """Return how machines that only wait hold back a growing or open target; empty if they do not."""
+    if not status.machines_waiting or status.is_paused:
         return ""
-    found = "have looked for work in vain" if status.noworks_in_vain else "only wait for work"
-    waiting = f"{status.in_vain} machines {found}"  # a single one holds nothing back
+    waiting = f"{status.machines_waiting} machines only wait for work"  # a single one holds nothing back
     is_open = status.state is WindowState.OPEN
-    if seems_empty(status) if is_open else too_many_in_vain(status.proofs, status.in_vain):
-        has_few = status.needs_scout or status.is_one_host_in_vain if is_open else status.available
-        return f"{waiting}, so {'few' if has_few else 'no'} more start for now"
-    is_slowed = is_open and too_many_in_vain(proven(status), status.machines_waiting)
+    if seems_empty(status) if is_open else not status.available:
+        return f"{waiting}, so no more start for now"
+    is_slowed = is_open and too_many_waiting(proven(status), status.machines_waiting)
     return f"{waiting}, so few more start for now" if is_slowed else ""
 
 

@@ -152,7 +152,6 @@ def _window(target: ScheduledTarget, now: float) -> WindowFacts:
         tickets_out=status.available,
         machines_excusing=target.space.machines_excusing(status, now),
         machines_waiting=status.machines_waiting,
-        in_vain=status.in_vain,
     )
 
 

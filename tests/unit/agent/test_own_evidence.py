@@ -23,7 +23,6 @@ from vacnet.agent.own_evidence import WINDOWS_KEPT, EmptyMachines
 from vacnet.agent.own_machine import EndKind
 from vacnet.api.rules import Rule
 from vacnet.config.model import Proof
-from vacnet.decide import tickets
 from vacnet.decide.host_failures import LocalBackOff
 
 EMPTY = {"empty_seconds": 100, "empty_cpu_seconds": 4}
@@ -282,37 +281,6 @@ def test_a_nowork_does_not_close_a_growing_target_whose_machines_wait_only_here(
     pilots.space["t"].space.mark_changed()
     pilots.space.decide(pilots.now)
     assert pilots.local.window.number == window_number
-
-
-@pytest.mark.parametrize(("rule_version", "seems_empty"), [(7, True), (6, False)])
-def test_a_pause_on_one_host_leaves_the_target_seeming_empty(rule_version, seems_empty):
-    pilots = Pilots(window=OPEN, other=EMPTY | running(50), rule_version=rule_version)
-    pilots.space.set_facts(holds={"t": "no more"})
-    pilots.local.nowork_ends = [NOW, NOW, NOW]
-    pilots.space["t"].space.mark_changed()
-    pilots.space.decide(NOW)
-    assert pilots.local.back_off.no_work
-    assert tickets.seems_empty(pilots.status) is seems_empty
-
-
-def test_a_host_that_has_paused_a_target_does_not_close_it_when_the_jobs_elsewhere_end():
-    space = SmallSpace(window=OPEN)
-    space.add_factory("other", make_row(OPEN, **running(3)))
-    space.set_facts(holds={"t": "no more"})
-    space["t"].local.nowork_ends = [NOW, NOW]
-    space.decide(NOW)
-    space.add_factory("other", make_row(OPEN, machines_running=3, unproven=3, successors=3))
-    space.decide(NOW + 1)
-    assert space["t"].local.window.number == OPEN.number
-
-
-def test_machines_get_successors_beside_a_host_that_finds_no_work_and_is_still_looking():
-    space = SmallSpace(window=OPEN)
-    space.add_factory("sound", make_row(OPEN, **running(200)))
-    space.add_factory("broken", make_row(OPEN, machines_running=1, unproven=1, uncontradicted=2))
-    space["t"].local.vacancies = [NOW + 100] * 8
-    space.run(10)
-    assert len(space.started()) == 8
 
 
 @pytest.mark.parametrize(("cores", "is_paused"), [(1, False), (0, True)])

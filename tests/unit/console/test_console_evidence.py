@@ -78,7 +78,6 @@ SCENES = {
     "open, earlier machines": lambda: with_open_row(unproven=25, proven_earlier=20),
     "open, some wait": lambda: with_open_row(unproven=25, machines_waiting=6),
     "open, most wait": lambda: with_open_row(unproven=25, machines_waiting=20),
-    "open, some have ended": lambda: with_open_row(unproven=0, uncontradicted=2),
 }
 
 

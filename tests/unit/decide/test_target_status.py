@@ -11,7 +11,6 @@ from vacnet.config.model import Target
 from vacnet.decide.backoff import Scale, WindowState
 from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.target_status import TargetReport, TargetTotals, status_from_totals, workers_of
-from vacnet.decide.tickets import free_tickets
 from vacnet.gossip.rows import RESERVATION, BackoffWindow, Rollout, TargetRow
 from vacnet.gossip.worker_rows import Workers
 
@@ -288,34 +287,7 @@ def test_the_gain_follows_how_long_the_last_proof_took(seconds, gain):
     ],
 )
 def test_no_ticket_is_given_out_while_many_machines_only_wait(proofs, waiting, state, available):
-    row = TargetRow(target="t", window=PROBING, proofs=proofs, unproven=waiting, machines_waiting=waiting)
+    row = TargetRow(target="t", window=PROBING, proofs=proofs, machines_waiting=waiting)
     totals = TargetTotals(PROBING.identity, [TargetReport("a", live=True, keeps_tickets=True, row=row)])
     status = status_from_totals(TARGET, PROBING, totals, NOW)
     assert (status.state, status.available) == (state, available)
-
-
-@pytest.mark.parametrize(
-    ("first", "second", "weighs_evidence", "free"),
-    [
-        pytest.param((1, 0), (0, 1), True, [], id="one waits, and one has ended"),
-        pytest.param((0, 1), (0, 1), True, [2], id="both have ended, so a scout brings news"),
-        pytest.param((1, 1), (0, 0), True, [2], id="a scout checks a single host"),
-        pytest.param((0, 1), (0, 1), False, [2, 4, 5, 6, 7, 8], id="beside an older factory"),
-    ],
-)
-def test_machines_that_ended_without_work_go_on_withholding_tickets(first, second, weighs_evidence, free):
-    reports = []
-    for name, (waiting, ended) in {"a": first, "b": second}.items():
-        counts = {"unproven": waiting, "machines_waiting": waiting, "uncontradicted": ended, "noworks": ended}
-        row = TargetRow(target="t", window=PROBING, proofs=2, proven_running=2, tickets=0b1011, **counts)
-        reports.append(TargetReport(name, live=True, keeps_tickets=True, row=row))
-    totals = TargetTotals(PROBING.identity, reports)
-    status = status_from_totals(TARGET, PROBING, totals, NOW, Scale(weighs_evidence=weighs_evidence))
-    assert list(free_tickets(status)) == free
-
-
-def test_machines_of_an_earlier_window_that_end_without_work_withhold_no_ticket():
-    row = TargetRow(target="t", window=PROBING, proofs=4, tickets=0b1111, uncontradicted=2)
-    totals = TargetTotals(PROBING.identity, [TargetReport("a", live=True, keeps_tickets=True, row=row)])
-    status = status_from_totals(TARGET, PROBING, totals, NOW, Scale(weighs_evidence=True))
-    assert list(free_tickets(status)) == [4, 5, 6, 7, 8]

@@ -363,10 +363,6 @@ def test_only_more_machines_with_work_prolong_the_growth(first, later, goes_on):
         pytest.param({"machines_waiting": 6, "unproven": 20}, 5, id="more than an eighth wait"),
         pytest.param({"machines_waiting": 10, "unproven": 20}, 0, id="half of the new ones wait"),
         pytest.param({"machines_waiting": 1, "unproven": 1}, 40, id="a single one waits"),
-        pytest.param({"machines_waiting": 1, "unproven": 1, "noworks_in_vain": 4}, 0, id="others have ended"),
-        pytest.param({"noworks_in_vain": 4}, 1, id="all have ended, so a scout brings news"),
-        pytest.param({"noworks_in_vain": 4, "unproven": 1}, 0, id="the scout is under way"),
-        pytest.param({"noworks_in_vain": 4, "unproven": 20}, 40, id="a few strays"),
     ],
 )
 def test_the_allowance_follows_recent_evidence(fields, machines):
