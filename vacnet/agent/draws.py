@@ -48,12 +48,18 @@ class Draws(msgspec.Struct, frozen=True):
         return sum(needs) <= resource.amount_in(self.capacity.free(self.now))
 
     def not_staying_back(self, ready: Sequence[ScheduledTarget]) -> list[ScheduledTarget]:
-        """Leave out the targets whose workers have lately had to give way here."""
+        """Leave out the targets whose workers have lately had to give way here.
+
+        That is in vain if other long-running workers would get the room. Then the shares decide among all.
+        """
         standings = self._standings()
         staying = {one.name for one in ready if stays_back(one, self.capacity, standings, self.now)}
+        others = [one for one in ready if one.name not in staying]
+        if others and all(one.has_long_running for one in others):
+            return list(ready)
         for name in staying:
             self.capacity.targets[name].reason = Reason(name, Rule.CHOICE_GAVE_WAY)
-        return [one for one in ready if one.name not in staying]
+        return others
 
     def _standings(self) -> Standings:
         weight = self.capacity.host.settings.weight

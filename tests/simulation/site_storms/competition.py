@@ -34,13 +34,14 @@ def check_competition(storm):
                 served[name] = left, storm.clock.now
             else:
                 require(now <= at + limit, "starved", f"{name} has started no job for {limit:.0f} s")
-    requests = sum(at > storm.clock.now - limit for at in storm.worker_checks.gave_way_at)
-    require(requests <= _most_requests(storm, rivals), "flapping", f"{requests} requests")
+    since = storm.clock.now - limit
+    requests = sum(at > since for at in storm.worker_checks.gave_way_at)
+    require(requests <= _most_requests(storm, rivals, since), "flapping", f"{requests} requests")
     _check_minimum(storm)
 
 
-def _most_requests(storm, rivals):
-    """Each rival may get two turns, and each other target of pilots one probe."""
+def _most_requests(storm, rivals, since):
+    """Each rival may get two turns, and each other target of pilots the room for each of its probes."""
     if not rivals:
         return 0
     slot = max(one.settings.processors_per_superslot for one in storm.nodes.values())
@@ -48,8 +49,12 @@ def _most_requests(storm, rivals):
     def most_for(target):  # room for a pilot may be a whole superslot
         return max(1 if target.is_long_running else slot, _largest_part(target, rivals))
 
+    def for_probes(target):
+        probes = sum(at > since for at in storm.worker_checks.started_at[target.name])
+        return max(1, probes) * most_for(target)
+
     probed = [one for one in storm.targets.values() if one not in rivals and not one.is_long_running]
-    return 2 * len(rivals) * max(map(most_for, rivals)) + sum(map(most_for, probed))
+    return 2 * len(rivals) * max(map(most_for, rivals)) + sum(map(for_probes, probed))
 
 
 def _largest_part(target, rivals):

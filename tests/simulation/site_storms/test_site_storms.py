@@ -57,6 +57,11 @@ def test_workers_do_not_flap_beside_machines_for_one_job_each():
 
 
 @pytest.mark.slow
+def test_workers_do_not_stay_back_for_other_workers_after_a_large_probe():
+    assert failure_of(draw(539701500)) == ""
+
+
+@pytest.mark.slow
 def test_a_rollout_keeps_its_floor_while_another_target_takes_room_back():
     assert failure_of(draw(783281255, may_have_pilot=False)) == ""
 

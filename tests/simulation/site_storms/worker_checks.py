@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 
 from tests.simulation.judge import needs_of
 from tests.simulation.site_storms.checks import require
@@ -45,6 +46,7 @@ class WorkerChecks:
         self._at_start = {}
         """By target, its workers and slots since anything but a rollout last took some away."""
         self.gave_way_at = []
+        self.started_at = defaultdict(list)
 
     def disturbed(self):
         self._at_start.clear()
@@ -64,6 +66,8 @@ class WorkerChecks:
         """Check an effect before it is carried out."""
         if isinstance(what, events.MachineEnded) and not node.machines[what.uuid].is_leaving:
             self._at_start.pop(node.machines[what.uuid].target, None)
+        if isinstance(what, events.StartMachine):
+            self.started_at[what.target.name].append(self.storm.clock.now)
         if isinstance(what, events.Decided):
             self._note_rivals(node.agent.scheduler.targets.values())
         if isinstance(what, events.StopMachine) and what.reason == STAYS_UNHEALTHY:
