@@ -25,3 +25,7 @@ class Deliveries(Response, frozen=True, kw_only=True):
     `obstacle`."""
     obstacle: Problem | None = None
     """Why that push must not be delivered now."""
+    removed: tuple[str, ...] = ()
+    """The live factories that were removed, and have had no push since. They are never `behind`."""
+    deliverers: tuple[str, ...] = ()
+    """The live factories whose hosts deliver their last push."""

@@ -77,7 +77,7 @@ def _absent(state: SpaceState, domain: str, thresholds: Thresholds) -> Iterator[
         yield Finding(status, Measure.SILENT, problem.about(_hosts(overdue, domain)), overdue)
     departed = (one for one in expected if one.state == Liveness.DEPARTED)
     if stopped := tuple(one.name for one in departed if not one.is_overdue):
-        remedy = "unless the host is rebooting, run `systemctl start vacnet` there"
+        remedy = "unless the host is rebooting, switch it on or run `systemctl start vacnet` there"
         problem = Problem("peers.stopped", "its factory was stopped", remedy)
         status = thresholds.severities.get(SpaceCondition.STOPPED, Status.OK)
         yield Finding(status, SpaceCondition.STOPPED, problem.about(_hosts(stopped, domain)), stopped)

@@ -60,6 +60,8 @@ class _Saved(msgspec.Struct):
     listed: dict[str, float] | None = None
     """For each line of the peer list, when it was added or its host was last expected. An earlier absence is
     that of a predecessor, or is over. None until the list is first read."""
+    returned: dict[str, int | None] = {}
+    """The factories that have run again after their removal, with their push then, until they get another."""
 
 
 class Absences(msgspec.Struct):
@@ -136,6 +138,7 @@ class Absences(msgspec.Struct):
                 self._note_expected(str(one.peer), member)
         for name, member in members.items():
             self._note(name, member)
+        self._follow_returned()
         excuses = {one.peer: excuse for one in peers if (excuse := self._excuse_of(one))}
         own = frozenset(self.own_addresses())
         unknown = (one for one in peers if str(one.peer) not in members and own.isdisjoint(one.addresses))
@@ -153,6 +156,20 @@ class Absences(msgspec.Struct):
             live.isdisjoint(_names_of_peer(one)) for one in listed
         )
 
+    def was_removed(self, factory: str) -> bool:
+        """Return whether a factory was removed, runs again, and has had no push since."""
+        return factory in self._state.returned
+
+    def _follow_returned(self) -> None:
+        returned = self._state.returned
+        for name, generation in list(returned.items()):
+            member = self.table().factories.get(name)
+            if member and (shared := member.row.shared):
+                if generation is None:
+                    returned[name] = shared.generation
+                elif shared.generation > generation:
+                    del returned[name]
+
     def _members(self) -> dict[str, Member]:
         """Return the factories by each of their names. One may have taken the address of another."""
         members = sorted(self.table().factories.values(), key=lambda one: (not one.is_removed, _is_live(one)))
@@ -166,6 +183,9 @@ class Absences(msgspec.Struct):
 
     def _note(self, name: str, member: Member) -> None:
         known = self._state.absences.get(name)
+        if known and known.excuse is Excuse.REMOVED and not member.is_removed:
+            make_room(self._state.returned, NAMES_MAX)
+            self._state.returned[member.name] = None
         if (removed_at := member.removed_at) is not None:
             since = time.time() - (boot_seconds() - removed_at)
             if not (known and known.excuse is Excuse.REMOVED and since < known.since + SAME_REMOVAL_SECONDS):

@@ -271,7 +271,7 @@ class Factory:
         self._conditions = ConditionWatch(
             self._agent, self._warnings, self._record, state, report, self.notify
         )
-        last_push = LastPush(config, self._agent)
+        last_push = LastPush(config, self._agent, self._absences.was_removed)
         self._drift = DriftWatch(
             last_push, self._agent, self._images, self._host, self._remote, self._warnings
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -37,6 +37,8 @@ class LastPush(msgspec.Struct):
 
     config: Path
     agent: Agent
+    was_removed: Callable[[str], bool]
+    """Of a factory that runs again. This host's peer list may still name it, but that approves it no more."""
     _push: Push | None = None
     _has_failed: bool = False
     _pushed: tuple[str, bytes] = ("", b"")
@@ -109,9 +111,15 @@ class LastPush(msgspec.Struct):
             return answer
         if obstacle := self._obstacle(push):
             return msgspec.structs.replace(answer, obstacle=obstacle)
+        live = list(self.agent.gossip.table.live(now))
+        answer = msgspec.structs.replace(
+            answer,
+            deliverers=tuple(sorted(one.name for one in live if one.row.shared and one.row.shared.delivers)),
+            removed=tuple(sorted(one.name for one in live if self.was_removed(one.name))),
+        )
         if self.agent.host.is_settling or abs(answer.time - push.switched_at) < PUSHING_SECONDS:
             return answer
-        rows = ((one.name, one.row.shared) for one in self.agent.gossip.table.live(now) if not one.itself)
+        rows = ((one.name, one.row.shared) for one in live if not (one.itself or one.name in answer.removed))
         lacking = (name for name, shared in rows if shared and shared.generation < push.generation)
         named = {name.lower() for name in push.hosts}
         behind = (name for name in lacking if push.is_for_all or name.lower() in named)

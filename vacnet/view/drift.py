@@ -84,7 +84,7 @@ def missed_push(mine: SharedSettings, others: Iterable[Member]) -> Difference | 
 def how_to_catch_up(factory: str, push: MissedPush) -> str:
     remedy = f"run `vacnet config push {factory}` on {push.factory}"
     if push.is_delivered:
-        return f"unless it is delivered, {remedy}, or `vacnet delivery check` there to see why it is not"
+        return f"if it is not delivered soon, {remedy}; `vacnet delivery check` there gives the reason"
     return remedy
 
 

@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from tests import wording
 from tests.integration.hosts.site import SECONDS, booted_site
 from tests.integration.hosts.test_missed_push import drifting
 from tests.integration.hosts.test_push import CONFIG, KILLED_AT, push, set_version, version
@@ -95,6 +96,28 @@ def test_a_delivery_that_is_killed_at_any_step_leaves_whole_files_and_two_at_onc
         assert read_push(away.path(CONFIG)).id == read_push(first.path(CONFIG)).id
         assert push(away, "--undo") == (0, {})
         assert list(map(version, site.hosts)) == [1, 1, 1]
+
+
+def test_a_host_that_returns_after_its_removal_gets_deliveries_only_after_a_push_by_the_admin():
+    with booted_site(3) as site:
+        first, deliverer, retired = site.hosts
+        start_and_push_without(site, retired)
+        first.shell(f"vacnet peers remove {retired.name}")
+        until(lambda: retired.name not in deliverer.shell("vacnet factories"), SECONDS, "all have dropped it")
+        start_delivering(deliverer)
+        switch_on([retired])
+        until(lambda: drifting(retired), DELIVERY_SECONDS + SECONDS, "it has waited in vain", poll_seconds=5)
+        assert version(retired) == 1
+        wording.check(deliverer.shell("vacnet delivery check"))
+
+        list_peers(first, site.hosts)
+        assert push(first) == (0, {})
+        until(lambda: not drifting(retired), SECONDS, "it is up to date")
+        switch_off(site, [retired])
+        set_version(first, 3)
+        push(first)
+        switch_on([retired])
+        until(lambda: version(retired) == 3, DELIVERY_SECONDS, "the push is delivered")
 
 
 def test_a_deliverer_that_has_missed_an_undo_delivers_nothing():

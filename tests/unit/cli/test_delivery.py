@@ -77,6 +77,7 @@ def test_a_host_with_an_edit_by_hand_gets_nothing(missed):
     write(missed.hosts[2] / "files/app/run.sh", "edited", 0o755)
     before = listing(missed.hosts[2])
     assert delivered(missed) == "push.edited"
+    wording.check(missed.outcome)
     assert (listing(missed.hosts[2]), missed.generations()[2]) == (before, 1)
 
 

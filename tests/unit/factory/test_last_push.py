@@ -29,7 +29,7 @@ def last_push(tmp_path):
         scheduler=SimpleNamespace(targets={"app": target}),
     )
     write_record(tmp_path, time.time() - 2 * PUSHING_SECONDS)
-    return LastPush(tmp_path, agent)
+    return LastPush(tmp_path, agent, was_removed=lambda _name: False)
 
 
 def write_record(config, switched_at):

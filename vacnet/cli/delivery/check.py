@@ -5,8 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from vacnet.cli.app import FactoryOptions
 from vacnet.command_errors import CommandError
+from vacnet.console.model import summarize_names
 from vacnet.quantities import plural
 
 if TYPE_CHECKING:
@@ -34,8 +37,13 @@ def check(*, config: Path | None = None) -> None:
     if answer.obstacle:
         raise CommandError(answer.obstacle.about("nothing is delivered"))
     if answer.push:
-        plan = deliver(site, answer.push, dry_run=True)
+        removed = [host for host in site.others if host.factory in answer.removed]
+        others = tuple(host for host in site.others if host not in removed)
+        plan = deliver(replace(site, others=others), answer.push, dry_run=True)
         lines = {host: outcome(plan, host) for host in plan.others}
+        print(f"Hosts that deliver pushes: {summarize_names(answer.deliverers) or 'none'}")
+        for one in removed:
+            print(f"{one.name}: left out: it was removed, and gets nothing until you push to it yourself")
     else:
         lines = {host: _failure(host) or "can be logged in to" for host in try_logins(site)}
     for host, line in lines.items():

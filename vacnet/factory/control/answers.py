@@ -43,6 +43,7 @@ from vacnet.api.answers import (
     WhyState,
 )
 from vacnet.api.conditions import Topic
+from vacnet.api.deliveries import Deliveries
 from vacnet.api.positions import Positions
 from vacnet.api.rollouts import HostRollout, SpaceRollout
 from vacnet.api.space import FactoryState
@@ -431,6 +432,10 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         async with aclosing(self.recorder.pieces(seconds)) as found:
             async for piece in found:
                 yield piece
+
+    async def deliveries(self, *, is_delivering: bool) -> Deliveries:
+        self.absences.review()  # a removed host may have returned just now
+        return await self.last_push.deliveries(is_delivering=is_delivering)
 
     def _peers(self, factories: tuple[FactoryState, ...]) -> tuple[factory_peers.KnownPeer, ...]:
         self.absences.review()

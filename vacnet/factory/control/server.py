@@ -151,7 +151,7 @@ class ControlServer:
             "/v1/machines/{machine}/screen": lambda request: answers.screens.describe(
                 request.match_info["machine"]
             ),
-            "/v1/deliveries": lambda _request: answers.last_push.deliveries(is_delivering=False),
+            "/v1/deliveries": lambda _request: answers.deliveries(is_delivering=False),
             "/v1/peers": lambda _request: answers.peers(),
             "/v1/events": lambda request: answers.events(
                 _number(request, "after", 0, 1 << 62), _number(request, "limit", 100, EVENTS_MAX)
@@ -247,7 +247,7 @@ class ControlServer:
 
         return {
             "/v1/factories/{factory}/remove": remove,
-            "/v1/deliveries": lambda _request: self._answers.last_push.deliveries(is_delivering=True),
+            "/v1/deliveries": lambda _request: self._answers.deliveries(is_delivering=True),
             "/v1/drain": drain,
             "/v1/undrain": undrain,
             "/v1/machines/{machine}/stop": stop,

@@ -60,6 +60,9 @@ class DeliveryPlanner(Planner):
             due=self._due(pushed.push, [one for one in lacking if one.error is None]),
         )
 
+    def _how_to_overwrite(self, host: Destination) -> str:
+        return f"to overwrite the edit, run `vacnet config push {host.name} --force`"
+
     def _last_push(self, push_id: str) -> Pushed:
         last = self._own.ask(Look())
         if last.push is None or last.history is None or last.push.id != push_id:

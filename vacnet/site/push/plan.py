@@ -318,9 +318,12 @@ class Planner:
 
     def _edited(self, host: Destination) -> CommandError:
         what = "edited by hand since its last push" if host.survey.push else "edited by hand, or out of date"
+        text = f"{what}: {summarize_names(host.survey.edited)}"
+        return CommandError("push.edited", text, self._how_to_overwrite(host))
+
+    def _how_to_overwrite(self, _host: Destination) -> str:
         where = "on this host" if self.is_own_source else "in the checkout"
-        remedy = f"make the same edit {where}, or overwrite the edit with --force"
-        return CommandError("push.edited", f"{what}: {summarize_names(host.survey.edited)}", remedy)
+        return f"make the same edit {where}, or overwrite the edit with --force"
 
 
 def existing_push(tree: Tree, base: Pushed | None, unknown: Sequence[Pushed]) -> Pushed | None:
