@@ -99,7 +99,7 @@ def space(factories, targets=TARGETS, **changes):
     return make_view(factories, targets, **changes)
 
 
-ABSENT = "its machines count as running until it has been silent for a day; check its host and the network"
+ABSENT = "its machines count for a day, long-running workers for a minute; check its host and the network"
 SILENT = {"state": "silent", "note": f"silent: {ABSENT}", "detail": ABSENT}
 SILENT_04 = make_factory("vac04.example.org", heard_seconds=372.0, machines_running=16, **SILENT)
 DRAINING_02 = make_factory(

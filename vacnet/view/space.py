@@ -404,7 +404,7 @@ def _explain_absence(member: Member, state: Liveness) -> str:
         return AWAY
     if state is Liveness.SILENT:
         return (
-            "its machines count as running until it has been silent for a day; check its host and the network"
+            "its machines count for a day, long-running workers for a minute; check its host and the network"
         )
     if state is not Liveness.DEPARTED:
         return ""

@@ -94,7 +94,9 @@ def _why_too_large(start: TargetStart) -> str:
 
 
 def _obstacles(start: TargetStart) -> Iterator[str]:
-    return (f"cannot start {start.target}: {problem}" for problem in start.obstacles)
+    """The remedy for a target that is too large speaks of other hosts, which a push has just asked."""
+    said = (problem.text if problem.code == TOO_LARGE else problem for problem in start.obstacles)
+    return (f"cannot start {start.target}: {one}" for one in said)
 
 
 def _is_new(plan: Plan) -> bool:
