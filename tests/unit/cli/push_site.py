@@ -6,6 +6,7 @@ import re
 import stat
 from contextlib import closing, contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 from tests import wording
 from vacnet.api.client import Client, ClientError
@@ -95,6 +96,8 @@ class PushSite:
         self.hosts = [directory / f"wn{number}" for number in range(1, count + 1)]
         self.down: set[Path] = set()
         self.may_be_away: set[Path] = set()
+        self.live: set[Path] = set()
+        """Those whose factories are live when a command begins."""
         self.before_request = lambda _name, _request: None
         self.logins = 0
         self.client = Client("/nonexistent/control.sock")
@@ -117,6 +120,8 @@ class PushSite:
                 Host(
                     name=name,
                     ssh=name,
+                    factory=name,
+                    state="live" if self.directory / name in self.live else "unknown",
                     is_trusted=True,
                     is_named=bool(names),
                     may_be_away=self.directory / name in self.may_be_away,
@@ -130,6 +135,12 @@ class PushSite:
             peers=(),
             listens=(),
         )
+
+    def let_gossip_say(self, state):
+        """Let all other hosts be live at first, and in this state when a command asks again."""
+        self.live = set(self.hosts[1:])
+        peers = [SimpleNamespace(factory=one.name, state=state, heard_seconds=0) for one in self.live]
+        self.client.peers = lambda: SimpleNamespace(peers=peers)
 
     def _log_in(self, _site, host, _program, **_):
         self.logins += 1

@@ -1,5 +1,7 @@
 """What a push records about the hosts that it was meant for."""
 
+import pytest
+
 from tests.unit.cli.test_push import site  # noqa: F401 (a fixture)
 from vacnet.host.pushes import read_push
 
@@ -25,6 +27,15 @@ def test_a_push_is_recorded_although_all_other_hosts_are_down(site):
     site.down = set(site.hosts[1:])
     site.deploy(3)
     assert addressees(site.hosts[0]) == (2, True, ("wn2", "wn3"))
+
+
+@pytest.mark.parametrize(("state", "generation"), [("silent", 2), ("live", 1)])
+def test_a_push_that_reaches_nobody_is_recorded_if_the_network_has_just_failed(site, state, generation):
+    site.deploy(2)
+    site.down = set(site.hosts[1:])
+    site.let_gossip_say(state)
+    site.deploy(3)
+    assert site.generations() == [generation, 1, 1]
 
 
 def test_a_push_that_is_repeated_for_all_hosts_tells_one_that_is_down(site):

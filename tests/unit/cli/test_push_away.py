@@ -33,3 +33,10 @@ def test_other_failures_still_count(site, is_down):
     site.down = {site.hosts[1]} if is_down else set()
     set_version(site.hosts[2], 9)
     assert site.deploy(3) == {"wn3": "push.edited"} | ({"wn2": "ssh.failed"} if is_down else {})
+
+
+@pytest.mark.parametrize(("state", "problems"), [("silent", {}), ("live", {"wn3": "ssh.failed"})])
+def test_a_host_that_was_live_a_moment_ago_is_away_only_if_gossip_then_misses_it(site, state, problems):
+    site.down = site.may_be_away = {site.hosts[2]}
+    site.let_gossip_say(state)
+    assert site.deploy(2) == problems

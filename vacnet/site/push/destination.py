@@ -67,6 +67,8 @@ class Destination:
         """Whether the admin has named it."""
         self.is_live = False
         """Whether its factory is."""
+        self.has_just_left: Callable[[], bool] = lambda: False
+        """Waits until gossip either hears from its factory again, or notices that it is gone."""
         self.may_be_away = False
         self.error: Failure | None = None
         """Why it takes no further part."""
@@ -78,8 +80,15 @@ class Destination:
     @property
     def is_away(self) -> bool:
         """Whether it is off, and may be."""
-        is_unreached = self.error is not None and self.error.problem.code in UNREACHED
-        return is_unreached and self.may_be_away and not self.is_live
+        return self._is_unreached and self.may_be_away and not self.is_live
+
+    @property
+    def _is_unreached(self) -> bool:
+        return self.error is not None and self.error.problem.code in UNREACHED
+
+    def is_down(self) -> bool:
+        """Return whether its factory is not live. If it was when the push began, this may take a while."""
+        return not self.is_live or (self._is_unreached and self.has_just_left())
 
     @property
     def failure(self) -> Failure | None:

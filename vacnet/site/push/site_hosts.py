@@ -35,6 +35,7 @@ class SiteHosts:
         for host, destination in self._of.items():
             destination.is_named = host.is_named
             destination.is_live = host.state == Liveness.LIVE
+            destination.has_just_left = partial(self._has_just_left, host)
             destination.may_be_away = host.may_be_away
         self.all = tuple(self._of.values())
         self.own = self.all[0]
@@ -54,13 +55,13 @@ class SiteHosts:
             raise
 
     def _has_just_left(self, host: Host) -> bool:
-        """Wait until gossip either hears from a host again, or notices that it is gone."""
         began = time.monotonic()
         for answer in poll(self._site.client.peers, NOTICE_SECONDS):
             peers = () if isinstance(answer, ClientError) else answer.peers
             for state in (one for one in peers if one.factory == host.factory):
-                if state.is_away or (state.heard_seconds or 0) < time.monotonic() - began:
-                    return state.is_away
+                has_left = state.state != Liveness.LIVE
+                if has_left or (state.heard_seconds or 0) < time.monotonic() - began:
+                    return has_left
             if ENDING.is_set():
                 break
         return False

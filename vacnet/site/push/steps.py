@@ -89,8 +89,9 @@ class Steps:
         """
         plan = self._plan
         is_taken = all(host.is_away for host in plan.others) or any(not host.error for host in plan.others)
-        is_taken |= plan.push.generation > 1 and not any(host.is_live for host in plan.others)
-        return is_taken or bool(plan.own.survey.differing) or plan.own.survey.is_interrupted
+        if is_taken or plan.own.survey.differing or plan.own.survey.is_interrupted:
+            return True
+        return plan.push.generation > 1 and all(host.is_down() for host in plan.others)
 
     def _stage(self, host: Destination) -> None:
         plan = self._plan
