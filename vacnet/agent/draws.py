@@ -55,7 +55,7 @@ class Draws(msgspec.Struct, frozen=True):
         standings = self._standings()
         staying = {one.name for one in ready if stays_back(one, self.capacity, standings, self.now)}
         others = [one for one in ready if one.name not in staying]
-        if others and all(one.has_long_running for one in others):
+        if others and all(one.definition.is_long_running for one in others):
             return list(ready)
         for name in staying:
             self.capacity.targets[name].reason = Reason(name, Rule.CHOICE_GAVE_WAY)

@@ -50,7 +50,7 @@ def _most_requests(storm, rivals, since):
         return max(1 if target.is_long_running else slot, _largest_part(target, rivals))
 
     def for_probes(target):
-        probes = sum(at > since for at in storm.worker_checks.started_at[target.name])
+        probes = sum(at > since for at in storm.worker_checks.probed_at[target.name])
         return max(1, probes) * most_for(target)
 
     probed = [one for one in storm.targets.values() if one not in rivals and not one.is_long_running]

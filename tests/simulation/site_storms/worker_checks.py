@@ -14,6 +14,7 @@ from vacnet.agent.long_running.leaving import NOT_NEEDED, OLD, OUTDATED
 from vacnet.agent.long_running.load import HELD_SECONDS
 from vacnet.agent.workers.faults import Fault
 from vacnet.config.libraries.recognise import may_drop_held_jobs
+from vacnet.decide.backoff import WindowState
 
 CAP_SECONDS = 30.0
 """A lowered cap must be reached in this time."""
@@ -38,6 +39,10 @@ def floor_of(count):
     return count - max(1, count // 4)
 
 
+def _is_probing(node, name):
+    return node.agent.scheduler.targets[name].status.state is WindowState.PROBING
+
+
 class WorkerChecks:
     """Watches one site."""
 
@@ -46,7 +51,7 @@ class WorkerChecks:
         self._at_start = {}
         """By target, its workers and slots since anything but a rollout last took some away."""
         self.gave_way_at = []
-        self.started_at = defaultdict(list)
+        self.probed_at = defaultdict(list)
 
     def disturbed(self):
         self._at_start.clear()
@@ -66,8 +71,8 @@ class WorkerChecks:
         """Check an effect before it is carried out."""
         if isinstance(what, events.MachineEnded) and not node.machines[what.uuid].is_leaving:
             self._at_start.pop(node.machines[what.uuid].target, None)
-        if isinstance(what, events.StartMachine):
-            self.started_at[what.target.name].append(self.storm.clock.now)
+        if isinstance(what, events.StartMachine) and _is_probing(node, what.target.name):
+            self.probed_at[what.target.name].append(self.storm.clock.now)
         if isinstance(what, events.Decided):
             self._note_rivals(node.agent.scheduler.targets.values())
         if isinstance(what, events.StopMachine) and what.reason == STAYS_UNHEALTHY:
