@@ -116,7 +116,7 @@ class Absences(msgspec.Struct):
         still_listed = {name for one in self.resolver.peers() for name in _names_of_peer(one)}
         deleted, self._deleted = self._deleted, {}
         for of_line in deleted.values():
-            member = next(filter(None, map(members.get, of_line)), None)
+            member = _first(members, of_line)
             names = {*of_line, *(_names_of_member(member) if member else ())}
             if still_listed.isdisjoint(names) and not (member and _is_live(member)):
                 for name in names:
@@ -132,13 +132,14 @@ class Absences(msgspec.Struct):
             self._remove_deleted()
         members = self._members()
         peers = self.resolver.peers()
-        for one in peers:
-            if member := next(filter(None, map(members.get, _names_of_peer(one))), None):
-                members[str(one.peer)] = member
-                self._note_expected(str(one.peer), member)
+        by_line = {str(one.peer): member for one in peers if (member := _first(members, _names_of_peer(one)))}
+        members |= by_line
+        self._note_returned(members, by_line)
+        self._follow_returned()
+        for line, member in by_line.items():
+            self._note_expected(line, member)
         for name, member in members.items():
             self._note(name, member)
-        self._follow_returned()
         excuses = {one.peer: excuse for one in peers if (excuse := self._excuse_of(one))}
         own = frozenset(self.own_addresses())
         unknown = (one for one in peers if str(one.peer) not in members and own.isdisjoint(one.addresses))
@@ -159,6 +160,16 @@ class Absences(msgspec.Struct):
     def was_removed(self, factory: str) -> bool:
         """Return whether a factory was removed, runs again, and has had no push since."""
         return factory in self._state.returned
+
+    def _note_returned(self, members: Mapping[str, Member], by_line: Mapping[str, Member]) -> None:
+        """A line that was added after a removal is for a successor, or approves the host anew."""
+        listed = self._state.listed or {}
+        listed_at = {member.name: listed.get(line, 0.0) for line, member in by_line.items()}
+        for name, member in members.items():
+            known = None if member.is_removed else self._state.absences.get(name)
+            if known and known.excuse is Excuse.REMOVED and known.since >= listed_at.get(member.name, 0.0):
+                make_room(self._state.returned, NAMES_MAX)
+                self._state.returned[member.name] = None
 
     def _follow_returned(self) -> None:
         returned = self._state.returned
@@ -183,9 +194,6 @@ class Absences(msgspec.Struct):
 
     def _note(self, name: str, member: Member) -> None:
         known = self._state.absences.get(name)
-        if known and known.excuse is Excuse.REMOVED and not member.is_removed:
-            make_room(self._state.returned, NAMES_MAX)
-            self._state.returned[member.name] = None
         if (removed_at := member.removed_at) is not None:
             since = time.time() - (boot_seconds() - removed_at)
             if not (known and known.excuse is Excuse.REMOVED and since < known.since + SAME_REMOVAL_SECONDS):
@@ -233,6 +241,10 @@ class Absences(msgspec.Struct):
             known = self._state.absences.get(name)
             if known is None or since > known.since + SAME_REMOVAL_SECONDS:
                 self._keep(name, Absence(told[name].excuse, since))
+
+
+def _first(members: Mapping[str, Member], names: Iterable[str]) -> Member | None:
+    return next(filter(None, map(members.get, names)), None)
 
 
 def _is_live(member: Member) -> bool:

@@ -136,6 +136,7 @@ class Resolver:
         """Replace the list of peers. Must be called in the loop."""
         self._peers = tuple(dict.fromkeys(peers))
         self._addresses = {peer: self._addresses.get(peer) or _literal(peer) for peer in self._peers}
+        self._problems = {peer: one for peer, one in self._problems.items() if peer in self._addresses}
         self._report()
         self.refresh()
 

@@ -115,6 +115,17 @@ async def test_a_new_line_for_an_address_that_a_workstation_once_had_is_expected
     assert [one.excuse for one in factory.resolver.peers()] == [None]
 
 
+@pytest.mark.parametrize("is_listed_anew", [False, True])
+async def test_a_host_that_runs_after_its_removal_is_noted_unless_listed_anew(monkeypatch, is_listed_anew):
+    factory = Factory()
+    await factory.list("desk.example.org")
+    await factory.list()
+    an_hour_later(monkeypatch)
+    await factory.list(*["desk.example.org"] * is_listed_anew)
+    factory.meet()
+    assert factory.absences.was_removed("desk") is not is_listed_anew
+
+
 async def test_a_factory_asks_nobody_about_its_own_line():
     factory = Factory()
     await factory.list(OWN[0])

@@ -21,7 +21,7 @@ def check(*, config: Path | None = None) -> None:
     """Show what a delivery would do on each host, and why it would leave a host out.
 
     The command changes nothing. Run it as the user who delivers pushes. The exit code
-    is 1 if a host that is not away could not be served.
+    is 1 if a host that is neither away nor removed could not be served.
 
     Example: vacnet delivery check
 
@@ -43,7 +43,7 @@ def check(*, config: Path | None = None) -> None:
         lines = {host: outcome(plan, host) for host in plan.others}
         print(f"Hosts that deliver pushes: {summarize_names(answer.deliverers) or 'none'}")
         for one in removed:
-            print(f"{one.name}: left out: it was removed, and gets nothing until you push to it yourself")
+            print(f"{one.name}: left out: it was removed, and gets nothing until a new push has reached it")
     else:
         lines = {host: _failure(host) or "can be logged in to" for host in try_logins(site)}
     for host, line in lines.items():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -56,14 +57,14 @@ class SiteHosts:
 
     def _has_just_left(self, host: Host) -> bool:
         began = time.monotonic()
-        for answer in poll(self._site.client.peers, NOTICE_SECONDS):
-            peers = () if isinstance(answer, ClientError) else answer.peers
-            for state in (one for one in peers if one.factory == host.factory):
-                has_left = state.state != Liveness.LIVE
-                if has_left or (state.heard_seconds or 0) < time.monotonic() - began:
-                    return has_left
-            if ENDING.is_set():
-                break
+        with suppress(ClientError):  # without its own factory, this host cannot tell
+            for answer in poll(self._site.client.peers, NOTICE_SECONDS):
+                if isinstance(answer, ClientError) or ENDING.is_set():
+                    break
+                for state in (one for one in answer.peers if one.factory == host.factory):
+                    has_left = state.state != Liveness.LIVE
+                    if has_left or (state.heard_seconds or 0) < time.monotonic() - began:
+                        return has_left
         return False
 
     def plan_installs(self, package: Path | None) -> list[str]:

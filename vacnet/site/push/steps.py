@@ -8,6 +8,7 @@ from contextlib import suppress
 from vacnet.api.client import ClientError
 from vacnet.command_errors import CommandError
 from vacnet.config.text import clean
+from vacnet.console.status_line import WaitingLine
 from vacnet.site.push.contents import Contents
 from vacnet.site.push.destination import Destination, as_error, on_each
 from vacnet.site.push.far.check import REFUSED
@@ -91,7 +92,8 @@ class Steps:
         is_taken = all(host.is_away for host in plan.others) or any(not host.error for host in plan.others)
         if is_taken or plan.own.survey.differing or plan.own.survey.is_interrupted:
             return True
-        return plan.push.generation > 1 and all(host.is_down() for host in plan.others)
+        with WaitingLine("finding out whether the other hosts are down"):
+            return plan.push.generation > 1 and all(host.is_down() for host in plan.others)
 
     def _stage(self, host: Destination) -> None:
         plan = self._plan
