@@ -20,7 +20,7 @@ from vacnet.host import pushed_files
 from vacnet.host.pushes import read_push
 from vacnet.site.push.delivery import deliver
 from vacnet.site.push.far.end import FarEnd
-from vacnet.site.push.far.messages import Judge, Switch
+from vacnet.site.push.far.messages import Begin, Judge, Switch
 
 # ruff: noqa: F811 (that fixture)
 
@@ -158,6 +158,22 @@ def test_what_overtakes_a_delivery_wins(missed, rival):
     missed.before_request = overtake
     delivered(missed)
     assert missed.versions()[2] == {"delivery": 4, "push": 5, "edit": 8}[rival]
+
+
+@pytest.mark.parametrize("step", [Begin, Switch])
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_a_push_goes_on_after_a_delivery_has_overtaken_it_but_not_after_an_edit(missed, step, is_edited):
+    def overtake(name, request):
+        if name == "wn3" and isinstance(request, step):
+            missed.before_request, missed.down = lambda *_: None, set()
+            delivered(missed)
+            if is_edited:
+                set_version(missed.hosts[2], 8)
+
+    missed.down = {missed.hosts[1]}  # so the deliverer keeps the earlier push
+    missed.before_request = overtake
+    problems = missed.deploy(5)
+    assert (problems.get("wn3"), missed.versions()[2]) == (("push.overtaken", 8) if is_edited else (None, 5))
 
 
 # --- a host that has the right files anyway -----------------------------------------------------------------

@@ -33,7 +33,7 @@ class Steps:
 
     def stage(self) -> bool:
         """Bring the tree to the hosts, and let them check it. Return whether they may switch."""
-        on_each(self._plan.due, self._stage, "checking")
+        on_each(self._plan.due, self._stage_beside_deliveries, "checking")
         return self._plan.own.error is None and not any(map(_stops_all, self._plan.due))
 
     def may_start(self, rule: StartRule) -> bool:
@@ -53,14 +53,16 @@ class Steps:
         own = self._plan.own
         ahead = sorted((host for host in plan.due if host is not own), key=lambda host: host.name)
         for host in ahead:
-            on_each([host], self._switch, "switching")
+            on_each([host], self._switch_beside_deliveries, "switching")
             if _stops_all(host):
                 return False
             if host.has_switched:
                 break
         if own in plan.due and self._concerns_own():
-            on_each([own], self._switch, "switching")
-        on_each([host for host in ahead if not host.has_switched], self._switch, "switching")
+            on_each([own], self._switch_beside_deliveries, "switching")
+        on_each(
+            [host for host in ahead if not host.has_switched], self._switch_beside_deliveries, "switching"
+        )
         return True
 
     def deliver(self) -> None:
@@ -95,6 +97,31 @@ class Steps:
         with WaitingLine("finding out whether the other hosts are down"):
             return plan.push.generation > 1 and all(host.is_down() for host in plan.others)
 
+    def _stage_beside_deliveries(self, host: Destination) -> None:
+        try:
+            self._stage(host)
+        except CommandError as error:
+            if not self._has_just_caught_up(host, error):
+                raise
+            self._stage(host)
+
+    def _switch_beside_deliveries(self, host: Destination) -> None:
+        try:
+            self._switch(host)
+        except CommandError as error:
+            if not self._has_just_caught_up(host, error):
+                raise
+            self._stage(host)
+            self._switch(host)
+
+    def _has_just_caught_up(self, host: Destination, error: CommandError) -> bool:
+        """Compare an overtaken host again. It may only have got the push that this one replaces."""
+        base, before = self._plan.own.survey.push, host.survey.push
+        if error.problem.code != OVERTAKEN.code or base is None or (before and before.id == base.id):
+            return False
+        now = host.compare(host.wanted)
+        return now.push is not None and now.push.id == base.id and not (now.edited or now.obstacle)
+
     def _stage(self, host: Destination) -> None:
         plan = self._plan
         name = self._names[host]
@@ -117,7 +144,7 @@ class Steps:
             raise
         reply = host.ask(Stage(name, asks_for_starts=self._asks_for_starts))
         host.starts = reply.starts
-        host.warnings = (*host.warnings, *map(clean, reply.warnings), *findings(host))
+        host.warnings = tuple(dict.fromkeys((*host.warnings, *map(clean, reply.warnings), *findings(host))))
 
     def _switch(self, host: Destination) -> None:
         host.old_tree = clean(host.ask(Switch(self._names[host], self._plan.push.id)).old_tree)
