@@ -29,6 +29,8 @@ from vacnet.brokers.web import Endpoint
 from vacnet.config.queue import USUAL_NAMES, Queue, Server
 from vacnet.machines.driver import UnavailableError
 
+CHANNEL = 1
+"""aiormq would take a higher number after each missing queue, and RabbitMQ limits the numbers."""
 CLOSE_SECONDS = 0.5
 LISTED_MAX = 100
 _GUEST = "guest"
@@ -169,7 +171,7 @@ class RabbitClient(Client):
         channel, self._channel = self._channel, None  # any error closes it
         try:
             connection = self._connection or await self._connect()
-            channel = channel or await connection.channel(publisher_confirms=False)
+            channel = channel or await connection.channel(CHANNEL, publisher_confirms=False)
             found = await channel.queue_declare(name, passive=True)
         except aiormq.ChannelNotFoundEntity:
             return None
