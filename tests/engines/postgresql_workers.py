@@ -10,7 +10,7 @@ from zlib import crc32
 from tests.engines import conda_forge, packages
 from tests.engines.workers import LOCK, run_installer
 
-_NODE_VERSION = "22.12.0"
+_NODE_VERSION = "26.10.0"
 """pg-boss needs a newer one than Debian has."""
 _LOCK, _NODE_LOCK = LOCK.with_name("postgresql-workers.txt"), LOCK.parent / "pg-boss/package-lock.json"
 NODE = Path(f"/opt/vacnet-tests/node-{_NODE_VERSION}/bin/node")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from msgspec import convert
 from msgspec.structs import asdict, astuple
 
@@ -24,9 +26,12 @@ def rollout_to_wire(rollout: Rollout) -> WireRollout | None:
 def rollout_from_wire(wire: WireRollout | None) -> Rollout:
     if wire is None:
         return NO_ROLLOUT
-    concerns = {"fault": Concern(wire.fault), "waits_for": Concern(wire.waits_for)}
-    evidence = wire.evidence and _evidence_from_wire(wire.evidence)
-    return Rollout(**asdict(wire) | concerns | {"evidence": evidence})
+    fields: dict[str, Any] = asdict(wire) | {
+        "fault": Concern(wire.fault),
+        "waits_for": Concern(wire.waits_for),
+        "evidence": wire.evidence and _evidence_from_wire(wire.evidence),
+    }
+    return Rollout(**fields)
 
 
 def _evidence_to_wire(evidence: Evidence) -> WireEvidence:

@@ -14,7 +14,8 @@ import time
 import uuid
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import BinaryIO
+from io import BufferedReader
+from typing import BinaryIO, cast
 
 import msgspec
 import structlog
@@ -196,6 +197,6 @@ class Uploads:
 
 
 def _sha256(file: BinaryIO) -> str:
-    digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type] # it is buffered
+    digest = hashlib.file_digest(cast("BufferedReader", file), "sha256").hexdigest()
     file.seek(0)
     return digest
