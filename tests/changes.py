@@ -110,6 +110,7 @@ TESTS_OF = {
     "Makefile": integration("test_bootstrap.py", "test_selection.py"),
     ".ci": (),
     ".gitignore": (),
+    ".python-version": ALL,
     "LICENSE": (),
 }
 """The tests of each file or folder. The nearest entry counts."""

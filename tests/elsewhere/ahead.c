@@ -3,6 +3,7 @@
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <semaphore.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
@@ -30,6 +31,12 @@ int gettimeofday(struct timeval *restrict place, void *restrict zone) {
     return 0;
 }
 
+/* A Python that was built for an old C library, as conda-forge's is, waits for locks until a time of day. */
+int sem_timedwait(sem_t *restrict lock, const struct timespec *restrict until) {
+    struct timespec real = {until->tv_sec - AHEAD, until->tv_nsec};
+    return sem_clockwait(lock, CLOCK_REALTIME, &real);
+}
+
 /* Programs call these by either name, as they were built. */
 #define LOOKS(name, shape)                                                                         \
     int fstatat##name(int folder, const char *path, struct shape *told, int flags) {               \
@@ -53,6 +60,14 @@ int gettimeofday(struct timeval *restrict place, void *restrict zone) {
     }
 LOOKS(, stat)
 LOOKS(64, stat64)
+
+/* Their names in an old C library. */
+int __xstat64(int version, const char *path, struct stat64 *told) { return stat64(path, told); }
+int __lxstat64(int version, const char *path, struct stat64 *told) { return lstat64(path, told); }
+int __fxstat64(int version, int file, struct stat64 *told) { return fstat64(file, told); }
+int __fxstatat64(int version, int folder, const char *path, struct stat64 *told, int flags) {
+    return fstatat64(folder, path, told, flags);
+}
 
 static const struct timespec *real_times(const struct timespec given[2], struct timespec real[2]) {
     if (!given) return given;
