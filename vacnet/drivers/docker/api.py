@@ -139,7 +139,9 @@ class Api(docker.api.APIClient):
         # No input must detach us. Docker takes an empty value for Ctrl-P Ctrl-Q; UTF-8 lacks these bytes.
         keys = b"" if self.podman else b"\xff,\xfe"
         parameters = {"stdin": 1, "stdout": 1, "stderr": 1, "stream": 1, "detachKeys": keys}
-        with self.attach_socket(container, parameters) as file:
+        file = self.attach_socket(container, parameters)
+        # If only its file were closed, the response would print a traceback when it is collected.
+        with file._response:  # noqa: SLF001 (the library has no other way to it)
             connection = socket.socket(fileno=os.dup(file.fileno()))
         connection.settimeout(None)
         return connection
