@@ -27,12 +27,20 @@ def copy_python(folder: Path) -> Path:
     real = Path(sys.executable).resolve()
     (folder / "bin").mkdir()
     shutil.copy(real, folder / "bin" / version)
-    for shared in Path(sysconfig.get_config_var("LIBDIR")).glob("libpython*.so*"):
+    for shared in _own_libraries(real):
         shutil.copy(shared, folder / "lib")
     program = folder / "bin" / "python"
     program.write_text(f'#!/bin/sh\nLD_LIBRARY_PATH={folder}/lib exec {folder}/bin/{version} "$@"\n')
     program.chmod(0o755)
     return program
+
+
+def _own_libraries(python: Path) -> set[Path]:
+    """Return the shared libraries that this Python brings along. conda-forge's has its own OpenSSL."""
+    modules = Path(sysconfig.get_path("stdlib")).glob("lib-dynload/*.so")
+    linked = subprocess.check_output(["ldd", python, *modules], encoding="utf-8")
+    own = Path(sys.base_prefix, "lib").resolve()
+    return {path for path in map(Path, re.findall(r"(/\S+) \(0x", linked)) if path.parent.resolve() == own}
 
 
 def can_run(program: str, user: tuple[str, ...]) -> bool:
