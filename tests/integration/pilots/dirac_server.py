@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from tests.integration.pilots.experiment import Authority, Experiment, Request
 from tests.unit.fetch.certificates import PEM
 
-VERSION = "v9.1.22"
+VERSION = "v9.1.26"
 SITE = "VAC.Example.org"
 COMPUTING_ELEMENT = "ce.example.org"
 _CONFIGURATION_VERSION = "2026-01-01 00:00:00"
