@@ -1,5 +1,6 @@
 """Earlier releases of vacnet, taken from the history of this checkout."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -8,6 +9,9 @@ from typing import NamedTuple
 import pytest
 
 from tests.archives import unpack
+from tests.engines.bring import missing
+from tests.engines.workers import FOR_RELEASES
+from tests.left_out import leave_out
 from tools.space.space import CHECKOUT, COMMAND, Member
 
 
@@ -39,13 +43,22 @@ def export(commit: str, directory: Path, *paths: str) -> None:
     unpack(archive, directory)
 
 
-def command_of(commit: str, directory: Path) -> tuple[str, ...]:
+def command_of(commit: str, directory: Path, python: str = sys.executable) -> tuple[str, ...]:
     """Return `COMMAND` with the code of a commit, which is put below `directory`, and today's libraries."""
     export(commit, directory / commit, "vacnet")
     # Without -P, Python would find today's code first, in the working directory.
-    return ("env", f"PYTHONPATH={directory / commit}", sys.executable, "-P", *COMMAND[1:])
+    return ("env", f"PYTHONPATH={directory / commit}", python, "-P", *COMMAND[1:])
 
 
 def start_from(commit: str, member: Member, directory: Path) -> None:
     """Start a factory with the code of a commit."""
-    member.start(command_of(commit, directory))
+    member.start(command_of(commit, directory, python_for_releases()))
+
+
+def python_for_releases() -> str:
+    """Return a Python with `os.pidfd_open`, which old releases need and conda-forge's builds lack."""
+    if hasattr(os, "pidfd_open"):
+        return sys.executable
+    if problem := missing("releases"):
+        leave_out("releases", problem)
+    return str(FOR_RELEASES.home / "bin/python")

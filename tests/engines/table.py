@@ -204,6 +204,13 @@ ENGINES: Mapping[str, Engine] = {
             packages=("docker-registry", "docker.io", "busybox-static", "git"),
             on_demand=True,
         ),
+        Engine(
+            name="releases",
+            probe=workers.FOR_RELEASES.probe,
+            packages=("python3-venv",),
+            start=workers.FOR_RELEASES.installed,
+            on_demand=True,
+        ),
         Engine(name="rpm", probe=probe_rpm, packages=("rpm",), on_demand=True),
         Engine(name="shells", probe=probe_shells, packages=("zsh", "fish"), on_demand=True),
         Engine(name="sidekiq", probe=queues.probe_sidekiq, packages=("ruby-sidekiq",), on_demand=True),

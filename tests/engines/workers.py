@@ -29,7 +29,7 @@ class Environment:
     def probe(self) -> str:
         """Return why the environment cannot be used; empty when it can."""
         if os.geteuid() != 0:
-            return "only root makes the network name space that these workers run in"
+            return "only root makes this environment, and the network name space that workers run in"
         if (self.home / "complete").exists():
             return ""
         return f"{self._lock.name} is not installed in {self.home}: ENGINES=install does it"
@@ -52,6 +52,8 @@ class Environment:
 
 ENVIRONMENT = Environment(LOCK)
 WORKERS = ENVIRONMENT.home
+FOR_RELEASES = Environment(LOCK.with_name("run.txt"))
+"""vacnet's own libraries, for its earlier releases."""
 
 
 def run_installer(*words: str | Path) -> None:

@@ -20,7 +20,8 @@ from tests.left_out import leave_out
 
 ROOT = Path(__file__).parents[2]
 OLDEST_PIP = "pip==22.3 --hash=sha256:1daab4b8d3b97d1d763caeb01a4640a2250a0ea899e257b1e44b9eded91e15ab"
-"""What Python 3.11.0 brings."""
+"""What Python 3.11.0 brings. It does not run with later versions."""
+OLDEST_PYTHON = "python3.11"
 
 BACKEND = """\
 import zipfile
@@ -86,6 +87,8 @@ class Index:
 @pytest.fixture(scope="module")
 def old_python(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a Python whose new environments have the oldest pip."""
+    if not (oldest := shutil.which(OLDEST_PYTHON, path=os.defpath)):
+        leave_out("pip", f"the oldest one needs the distribution's {OLDEST_PYTHON}")
     folder = tmp_path_factory.mktemp("python")
     (folder / "wanted").write_text(OLDEST_PIP)
     got = subprocess.run(
@@ -99,7 +102,7 @@ def old_python(tmp_path_factory: pytest.TempPathFactory) -> Path:
     python = folder / "python3"
     python.write_text(
         f"""#!/bin/sh
-"{sys.executable}" "$@" || exit
+"{oldest}" "$@" || exit
 [ "$2" != venv ] || .venv/bin/python -m pip install --quiet --no-index "{folder}"/pip-*.whl
 """
     )

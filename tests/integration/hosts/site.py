@@ -10,9 +10,7 @@ import os
 import shutil
 import subprocess
 import sys
-import sysconfig
 import tempfile
-import venv
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -21,7 +19,7 @@ from pathlib import Path
 import psutil
 
 from tests.integration.hosts.site_cgroups import SiteCgroups
-from tests.releases import export
+from tests.releases import export, python_for_releases
 from tools.waiting import until
 
 SUBNET = "10.213.201"
@@ -93,10 +91,12 @@ def _program_of(commit: str, environment: Path) -> Path:
     """Return `vacnet` in a virtual environment that has the code of a commit and today's libraries."""
     program = environment / "bin/vacnet"
     if not program.exists():
-        venv.create(environment, symlinks=True)
-        packages = Path(sysconfig.get_path("purelib", "venv", {"base": str(environment)}))
+        python = python_for_releases()
+        subprocess.run([python, "-m", "venv", "--without-pip", environment], check=True)
+        (packages,) = environment.glob("lib/python*/site-packages")
+        (libraries,) = Path(python).parents[1].glob(f"lib/{packages.parent.name}/site-packages")
         export(commit, packages, "vacnet")
-        (packages / "libraries.pth").write_text(sysconfig.get_path("purelib"))
+        (packages / "libraries.pth").write_text(str(libraries))
         program.write_text(PROGRAM.format(python=environment / "bin/python"))
         program.chmod(0o755)
     return program
