@@ -39,7 +39,8 @@ BACKLOG = 100
 RETURN_SECONDS = 70.0
 """How long to wait for a missing job. BullMQ takes up to a minute to return one to its queue."""
 PATIENCE_SECONDS = 300.0
-_OF_HOST = tuple(f"{one}:{one}:ro" for one in ("/usr", "/lib", "/lib64", WORKERS) if Path(one).exists())
+_SYSTEM = [one for one in ("/usr", "/lib", "/lib64") if Path(one).exists()]
+_OF_HOST = tuple(f"{one}:{one}:ro" for one in (*_SYSTEM, WORKERS))
 
 
 @dataclass(frozen=True, kw_only=True)

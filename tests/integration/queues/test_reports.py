@@ -158,6 +158,8 @@ async def test_an_outage_that_loses_all_data_silences_nobody_and_lowers_no_count
     machine, worker = host.start()
     app.submit()
     await host.until(machine, done=1, running=0)
+    # If RQ is frozen before it waits, it misses the outage, and sends its next heartbeat minutes later.
+    site.wait(lambda: "blocked_clients:1" in redis.run("info", "clients"), "the worker waits for a job")
     worker.send_signal(signal.SIGSTOP)
     redis.stop()
     await host.wait(lambda news: news.reports is None)
