@@ -419,6 +419,8 @@ class SpaceTarget(msgspec.Struct):
         local = self.local
         number = status.window.number
         started_at = status.proof_started_at
+        if local.window.open and now < local.window.ends_at():  # another factory has seen a first stray
+            self._strays.remember(now)
         is_first_stray = started_at is not None and self._strays.note_proof(number, started_at, now)
         if status.state is WindowState.GROWING and status.noworks and self._scale.weighs_evidence:
             self._strays.note_nowork(number, now)

@@ -152,8 +152,12 @@ class Strays(msgspec.Struct):
         if window_number > self._window_number + STRAY_WINDOWS:
             return False
         is_first = not self.are_known(now)
-        self._until = now + STRAY_SECONDS
+        self.remember(now)
         return is_first
+
+    def remember(self, now: float) -> None:
+        """Note that the target has just had a stray."""
+        self._until = now + STRAY_SECONDS
 
     def are_known(self, now: float) -> bool:
         return now < self._until

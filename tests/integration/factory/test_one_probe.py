@@ -112,7 +112,8 @@ def test_twenty_factories_send_one_probe_a_window(
     taken = len(list(queue.taken.iterdir()))
     words = f"{counted.count(2)} with two, {counted.count(0)} with none, {taken} jobs, {len(made)} machines"
     record_property("told", f"probes of {windows} windows of {FACTORIES} factories: {words}")
-    assert counted.count(0) == 0
+    # Jobs that come just after a nowork make it a stray. Only the first opens the target without a probe.
+    assert counted.count(0) <= 1
     assert counted.count(2) <= 1
     assert max(counted) <= 2
     assert taken > windows

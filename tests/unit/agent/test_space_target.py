@@ -215,6 +215,17 @@ def test_a_target_that_its_first_stray_stopped_from_growing_opens_when_a_machine
     assert state(space) is expected
 
 
+def test_no_second_back_off_is_forgiven_after_another_factory_has_forgiven_one():
+    forgiven = replace(BACK_OFF, open=True)
+    space = SmallSpace(window=forgiven)
+    space.update()
+    find_no_work(space, 2)
+    space.update()
+    space.add_factory("other", make_row(forgiven, proof_at=NOW + 2, proof_started_at=NOW + 1))
+    space.update(NOW + 2)
+    assert state(space) is WindowState.BACK_OFF
+
+
 FAILS = {"error_at": NOW - 1}
 WORKS = {"verdict_at": NOW - 1}
 
