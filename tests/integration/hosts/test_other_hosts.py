@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pty
+import re
 import subprocess
 
 import pytest
@@ -144,7 +145,8 @@ def test_the_first_host_shows_what_is_wrong_on_the_others(site):
     assert found["not-made", "batch"]["factories"] == [second.name]
     assert found["disk", ""]["factories"] == [third.name]
     screen = first.run("vacnet", "space", "--once").stdout
-    assert all(found[key]["problems"][0]["text"][:20] in screen for key in expected)
+    for key in expected:  # without figures, because the free disk space changes
+        assert re.sub(r"\d", "", found[key]["problems"][0]["text"])[:20] in re.sub(r"\d", "", screen)
     assert "token expired" in first.run("vacnet", "why", "ci").stdout
     assert first.run("vacnet", "health", "--space").returncode in {1, 2}
     add_target([second], "batch", WORKS)
