@@ -3,6 +3,7 @@
 import pytest
 
 from tests.unit.cli.test_push import site  # noqa: F401 (a fixture)
+from vacnet.api.deliveries import Deliveries
 from vacnet.host.pushes import read_push
 
 # ruff: noqa: F811 (that fixture)
@@ -34,6 +35,18 @@ def test_a_push_that_reaches_nobody_is_recorded_if_the_network_has_just_failed(s
     site.deploy(2)
     site.down = set(site.hosts[1:])
     site.let_gossip_say(state)
+    site.deploy(3)
+    assert site.generations() == [generation, 1, 1]
+
+
+@pytest.mark.parametrize(("deliverer", "generation"), [("wn1", 2), ("wn2", 1)])
+def test_a_push_that_reaches_no_live_host_is_recorded_if_this_host_can_deliver_it(
+    site, deliverer, generation
+):
+    site.deploy(2)
+    site.down = set(site.hosts[1:])
+    site.let_gossip_say("live")
+    site.client.deliveries = lambda **_: Deliveries(factory="wn1", time=0, push="", deliverers=(deliverer,))
     site.deploy(3)
     assert site.generations() == [generation, 1, 1]
 

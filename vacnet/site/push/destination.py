@@ -69,6 +69,8 @@ class Destination:
         """Whether its factory is."""
         self.has_just_left: Callable[[], bool] = lambda: False
         """Waits until gossip either hears from its factory again, or notices that it is gone."""
+        self.delivers: Callable[[], bool] = lambda: False
+        """Asks whether it delivers pushes. Only the pushing host is asked."""
         self.may_be_away = False
         self.error: Failure | None = None
         """Why it takes no further part."""
@@ -80,15 +82,15 @@ class Destination:
     @property
     def is_away(self) -> bool:
         """Whether it is off, and may be."""
-        return self._is_unreached and self.may_be_away and not self.is_live
+        return self.is_unreached and self.may_be_away and not self.is_live
 
     @property
-    def _is_unreached(self) -> bool:
+    def is_unreached(self) -> bool:
         return self.error is not None and self.error.problem.code in UNREACHED
 
     def is_down(self) -> bool:
         """Return whether its factory is not live. If it was when the push began, this may take a while."""
-        return not self.is_live or (self._is_unreached and self.has_just_left())
+        return not self.is_live or (self.is_unreached and self.has_just_left())
 
     @property
     def failure(self) -> Failure | None:

@@ -40,6 +40,7 @@ class SiteHosts:
             destination.may_be_away = host.may_be_away
         self.all = tuple(self._of.values())
         self.own = self.all[0]
+        self.own.delivers = self._delivers
         self.others = self.all[1:]
 
     def close(self) -> None:
@@ -65,6 +66,12 @@ class SiteHosts:
                     has_left = state.state != Liveness.LIVE
                     if has_left or (state.heard_seconds or 0) < time.monotonic() - began:
                         return has_left
+        return False
+
+    def _delivers(self) -> bool:
+        with suppress(ClientError):  # it has no factory, or an older one
+            answer = self._site.client.deliveries(is_delivering=False)
+            return answer.factory in answer.deliverers
         return False
 
     def plan_installs(self, package: Path | None) -> list[str]:

@@ -88,14 +88,19 @@ class Steps:
     def _concerns_own(self) -> bool:
         """A push that no other host has taken stays an edit of this host, so that none is said to lack it.
 
-        Hosts that are down must learn of it, though. The site's first push has yet to save their settings.
+        Hosts that are down must learn of it, though, and a delivery gets it past a fault of the network. The
+        site's first push has yet to save their settings.
         """
         plan = self._plan
         is_taken = all(host.is_away for host in plan.others) or any(not host.error for host in plan.others)
         if is_taken or plan.own.survey.differing or plan.own.survey.is_interrupted:
             return True
+        if plan.push.generation == 1:
+            return False
+        if all(host.is_unreached for host in plan.others) and plan.own.delivers():
+            return True
         with WaitingLine("finding out whether the other hosts are down"):
-            return plan.push.generation > 1 and all(host.is_down() for host in plan.others)
+            return all(host.is_down() for host in plan.others)
 
     def _stage_beside_deliveries(self, host: Destination) -> None:
         try:
