@@ -10,10 +10,13 @@ from msgspec.structs import astuple
 
 from tests.simulation.checkers import BrokenPromiseError
 from tests.simulation.judge import needs_of
+from tests.simulation.site_storms.faults import Kind as FaultKind
+from tests.simulation.site_storms.faults import Push
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.readiness import STALL_SECONDS
 from vacnet.agent.workers.faults import fault_in
+from vacnet.decide.versions import DELIVERY_SECONDS
 from vacnet.outcomes import Kind
 from vacnet.view.reasons import explain_decision
 from vacnet.view.space import view_of
@@ -55,6 +58,7 @@ class Checks:
             self._check_gpus(node, what)
             self._check_caps(node, what)
             self._check_reserve(node, what)
+            self._check_delivery(node, what)
         elif isinstance(what, events.Decided):
             explain_decision(node.agent.scheduler, what.decision)  # as the daemon does
             self._note_empty_queues(node)
@@ -108,6 +112,17 @@ class Checks:
             require(order.target.has_count, "no count in reserve", f"{order.target.name} on {node.name}")
             since = self._empty_at.get((node.name, order.target.name), 0.0)
             require(self.storm.clock.now >= since + delay, "out of reserve too early", node.name)
+
+    def _check_delivery(self, node, order):
+        push = self.storm.suffer(FaultKind.MISSED_PUSH, node.name)
+        if (
+            push
+            and push.detail is Push.DELIVERED
+            and node.now < node.agent.host.returned_at + DELIVERY_SECONDS
+        ):
+            heard = [one.row.shared for one in node.agent.gossip.table.live(node.now)]
+            is_due = any(shared and shared.generation > node.facts.shared.generation for shared in heard)
+            require(not is_due, "started before a delivery", f"{order.target.name} on {node.name}")
 
     def _note_empty_queues(self, node):
         for name, target in node.agent.scheduler.targets.items():

@@ -11,7 +11,8 @@ from vacnet.agent.host_facts import EVERY_TARGET
 from vacnet.api.rules import Rule
 from vacnet.api.vetoes import Veto
 from vacnet.config.engines import Model
-from vacnet.decide.versions import edited
+from vacnet.decide.versions import edited, pushed
+from vacnet.gossip.rows import SharedSettings
 from vacnet.problems import Problem
 
 
@@ -45,6 +46,8 @@ class Kind(enum.StrEnum):
     EDIT = "edit"
     BROKEN_VERSION = "broken-version"
     """A new revision whose machines crash after some seconds, or have a `Flaw`. Its end is the undo."""
+    MISSED_PUSH = "missed-push"
+    """All other hosts get a new revision. Its end is the delivery, or the repeated push; see `Push`."""
     RESTART = "restart"
     TARGET_REMOVED = "target-removed"
     HOST_RESIZED = "host-resized"
@@ -64,7 +67,16 @@ class Kind(enum.StrEnum):
 
 STANDSTILLS = (Kind.FROZEN, Kind.QUIET, Kind.CUT_OFF)
 """These are only for long-running workers."""
-FOR_ANY_TARGET = [kind for kind in Kind if kind not in STANDSTILLS]
+FOR_ANY_TARGET = [kind for kind in Kind if kind not in (*STANDSTILLS, Kind.MISSED_PUSH)]
+
+
+class Push(enum.StrEnum):
+    """What a missed push is like."""
+
+    DELIVERED = "delivered"
+    REPEATED = "repeated"
+    SAME_FILES = "same-files"
+    """It changes nothing, like a push and its rollback."""
 
 
 class Flaw(enum.StrEnum):
@@ -113,6 +125,20 @@ def troubles(target, until):
         "small-flavours": {"processors_max": {target: 1}},
         "crashes": {"vetoes": {Veto.CRASHES: BROKEN}, "trouble": BROKEN},
         "settings": {"vetoes": {Veto.SETTINGS: BROKEN}},
+    }
+
+
+def facts_of_push(fault, targets, *, has_got_it):
+    """Return the fields of `HostFacts` on a site whose second push is the one that this fault is about."""
+    generation = 2 if has_got_it else 1
+    is_same = fault.detail is Push.SAME_FILES
+    versions = dict.fromkeys(targets, pushed(1, generation))
+    versions[fault.target] = pushed(1 if is_same else generation, generation)
+    delivers = fault.detail is Push.DELIVERED
+    return {
+        "shared": SharedSettings(generation, bytes([generation]), is_for_all=True, delivers=delivers),
+        "same_as_push": 2 if is_same and not has_got_it else 0,
+        "versions": versions,
     }
 
 

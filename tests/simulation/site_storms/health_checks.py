@@ -18,6 +18,7 @@ OF_WORKERS = {
     Kind.WAKES,
     Kind.STOPS,
     Kind.RESTART,
+    Kind.MISSED_PUSH,
     Kind.OLDEST_JOB_FAILS,
 }
 """The faults of a target that neither hide its jobs nor excuse it."""

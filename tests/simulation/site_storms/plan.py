@@ -21,6 +21,7 @@ from tests.simulation.site_storms.faults import (
     Fault,
     Flaw,
     Kind,
+    Push,
     troubles,
 )
 from vacnet.agent.members import RULE_VERSION
@@ -41,6 +42,7 @@ EXTRAS_PART = 0.2
 STANDSTILLS_PART = 0.3
 HELD_JOBS_PART = 0.2
 DEAD_QUEUE_PART = 0.5
+MISSED_PUSH_PART = 0.5
 RABBITMQ = {"kind": "rabbitmq", "url": "amqp://broker", "name": "a", "management_url": "http://broker"}
 PROGRAM_OPTIONS = ("work_command", "user_data", "container_command", "entrypoint")
 PILOTS_PART = 0.3
@@ -151,7 +153,7 @@ def draw(seed, pace=None, *, may_have_pilot=True):
     )
     has_pilot = may_have_pilot and pace in (MINUTES, DAYS) and extras.random() < PILOTS_PART
     plan = _with_pilot(extras, pace, plan) if has_pilot else plan
-    return _with_harms_to_jobs(extras, plan) if pace is MINUTES else plan
+    return _with_missed_push(extras, _with_harms_to_jobs(extras, plan)) if pace is MINUTES else plan
 
 
 def definition(name, options):
@@ -333,6 +335,28 @@ def _with_dead_queue(rng, plan):
     faults = (*plan.faults, *(Fault(kind, at, plan.seconds, target.hosts, name) for kind in kinds))
     targets = plan.targets | {name: replace(target, arrivals=(*target.arrivals, (0, 20), (at, 20)))}
     return replace(plan, targets=targets, faults=tuple(sorted(faults, key=lambda fault: fault.at)))
+
+
+def _with_missed_push(rng, plan):
+    """Return the plan with hosts that are off during a push, and return to a backlog before they get it."""
+    has_versions = any(one.kind in (Kind.EDIT, Kind.BROKEN_VERSION) for one in plan.faults)
+    if has_versions or len(plan.hosts) < 2 or rng.random() >= MISSED_PUSH_PART:
+        return plan
+    absent = tuple(sorted(rng.sample(range(len(plan.hosts)), rng.randint(1, len(plan.hosts) // 2))))
+    for number in absent:
+        plan.hosts[number]["may_be_away"] = rng.random() < 0.5
+    name = rng.choice(list(plan.targets))
+    off_at, pushed_at, back_at = sorted(rng.uniform(0.1, 0.6) * plan.seconds for _ in range(3))
+    caught_up_at = min(plan.seconds, back_at + between(rng, 10, 300))
+    faults = (
+        *plan.faults,
+        Fault(Kind.POWER_CUT, off_at, back_at, absent, name),
+        Fault(Kind.MISSED_PUSH, pushed_at, caught_up_at, absent, name, rng.choice(list(Push))),
+    )
+    target = replace(plan.targets[name], arrivals=(*plan.targets[name].arrivals, (back_at, 20)))
+    return replace(
+        plan, targets=plan.targets | {name: target}, faults=tuple(sorted(faults, key=lambda fault: fault.at))
+    )
 
 
 def _pilot(rng, pace, hosts, seconds):

@@ -9,7 +9,7 @@ from random import Random
 from msgspec.structs import replace
 
 from tests.simulation.site_storms.checks import Checks
-from tests.simulation.site_storms.faults import Kind, facts_of
+from tests.simulation.site_storms.faults import Kind, Push, facts_of, facts_of_push
 from tests.simulation.site_storms.health_checks import HealthChecks
 from tests.simulation.site_storms.host import DirectAgent, StormNode
 from tests.simulation.site_storms.plan import definition
@@ -53,6 +53,7 @@ class Storm:
         self._hits, self._restarts = Counter(), Counter()
         edits = (fault for fault in plan.faults if fault.kind is Kind.EDIT)
         self._edited = {fault.at: definition(fault.target, fault.detail) for fault in edits}
+        self.push = next((fault for fault in plan.faults if fault.kind is Kind.MISSED_PUSH), None)
         self._numbers = {factory_name(number): number for number in range(len(plan.hosts))}
         self.nodes = {name: self._node(name, number) for name, number in self._numbers.items()}
         self._apply()
@@ -207,10 +208,19 @@ class Storm:
         edit = self.suffer(Kind.EDIT, host, name)
         target = self._edited[edit.at] if edit else self.targets[name]
         is_broken = bool(self.suffer(Kind.BROKEN_VERSION, host, name))
-        return replace(target, revision=target.revision + bytes([is_broken, self._restarts[name]]))
+        revision = target.revision + bytes([is_broken, self._restarts[name]])
+        if self.has_push(host) and self.push.target == name and self.push.detail is not Push.SAME_FILES:
+            revision += b"pushed"
+        return replace(target, revision=revision)
+
+    def has_push(self, host):
+        is_made = self.push is not None and self.clock.now >= self.push.at
+        return is_made and not self.suffer(Kind.MISSED_PUSH, host)
 
     def _facts(self, node):
         fields = {}
+        if self.push:
+            fields = facts_of_push(self.push, self.targets, has_got_it=self.has_push(node.name))
         vetoes = {}
         for fault in self._faults(node.name):
             fields |= facts_of(fault, fault.until + node.base)

@@ -9,7 +9,15 @@ from pathlib import Path
 import pytest
 
 import vacnet
-from tests.simulation.site_storms.faults import FOR_ANY_TARGET, STANDSTILLS, Flaw, facts_of
+from tests.simulation.site_storms.faults import (
+    FOR_ANY_TARGET,
+    STANDSTILLS,
+    Flaw,
+    Kind,
+    Push,
+    facts_of,
+    facts_of_push,
+)
 from tests.simulation.site_storms.plan import PILOT, RABBITMQ, draw
 from tests.simulation.site_storms.run import COMMAND, failure_of
 from tests.simulation.site_storms.storm import Storm
@@ -30,9 +38,6 @@ ONLY_FOR_GOSSIP = {
     "settings_digest",
     "software_version",
     "conditions",
-    "shared",
-    "same_as_push",
-    "may_be_away",
 }
 
 
@@ -49,6 +54,13 @@ def test_a_site_with_real_gossip_breaks_no_promise_during_a_storm():
 @pytest.mark.slow
 def test_a_site_with_real_gossip_survives_a_storm():
     assert failure_of(draw(WITH_GOSSIP)) == ""
+
+
+@pytest.mark.medium
+def test_a_host_that_returns_during_a_storm_waits_for_its_delivery():
+    plan = draw(4410042)
+    assert Push.DELIVERED in [fault.detail for fault in plan.faults]
+    assert failure_of(plan) == ""
 
 
 @pytest.mark.slow
@@ -128,6 +140,9 @@ def test_every_setting_and_fact_of_a_host_is_drawn():
     plans = [draw(seed) for seed in range(100)]
     settings = {name for plan in plans for host in plan.hosts for name in host}
     facts = {name for plan in plans for fault in plan.faults for name in facts_of(fault, 0)}
+    pushes = [fault for plan in plans for fault in plan.faults if fault.kind is Kind.MISSED_PUSH]
+    assert {fault.detail for fault in pushes} == set(Push)
+    facts |= facts_of_push(pushes[0], (), has_got_it=False).keys()
     assert set(AgentSettings.__struct_fields__) - ONLY_FOR_GOSSIP == settings | {"targets"}
     assert set(HostFacts.__struct_fields__) - ONLY_FOR_GOSSIP == facts
 

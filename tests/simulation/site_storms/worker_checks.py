@@ -27,6 +27,7 @@ HIDES_REPORTS = {
     Kind.SPLIT,
     Kind.OLD_RULES,
     Kind.EDIT,
+    Kind.MISSED_PUSH,
 }
 MISCOUNTS = {Kind.SLOW_QUEUE, Kind.FAILING_QUEUE, Kind.SILENT_QUEUE}
 
