@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.cli.push_site import check_wording, set_version
+from tests.unit.cli.push_site import check_wording, set_version, write
 from tests.unit.cli.test_push import site  # noqa: F401 (a fixture)
 from vacnet.host.pushes import read_push
 
@@ -40,3 +40,11 @@ def test_a_host_that_was_live_a_moment_ago_is_away_only_if_gossip_then_misses_it
     site.down = site.may_be_away = {site.hosts[2]}
     site.let_gossip_say(state)
     assert site.deploy(2) == problems
+
+
+def test_a_push_warns_if_it_lets_all_hosts_be_away(site):
+    site.deploy(2)
+    write(site.hosts[0] / "conf.d/desk.toml", "[factory]\nmay_be_away = true\n")
+    assert site.push() == {}
+    warned = [any("may_be_away" in one for one in host["warnings"]) for host in site.result["hosts"][1:]]
+    assert warned == [True, True]

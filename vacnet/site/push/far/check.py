@@ -89,7 +89,14 @@ def _read(config: Path, staged: Path) -> tuple[list[str], list[str]]:
         problems.append(
             "the factory would be put in reserve, so set overflow_after_seconds only in a host's vacnet.toml"
         )
-    return problems, list(map(str, waits_for_restart(old.settings, new.settings)))
+    warnings = list(map(str, waits_for_restart(old.settings, new.settings)))
+    was, will_be = (getattr(one.factory, "may_be_away", False) for one in (old.settings, new.settings))
+    if will_be and not was:
+        warnings.append(
+            "this sets may_be_away on every host, so no dead host will cause a warning; "
+            "to mark one host, set it in that host's vacnet.toml"
+        )
+    return problems, warnings
 
 
 def _run_command(staged: Path) -> list[str]:
