@@ -71,6 +71,7 @@ class Draws(msgspec.Struct, frozen=True):
         has_waited = any(one.starvation.is_starved and now >= one.starvation.rest_until for one in ready)
         return (
             [one for one in ready if one.demand.for_minimum]
+            or [one for one in ready if one.demand.is_known and one.starvation.is_overdue(now)]
             or [one for one in ready if one.processors_kept]
             or [one for one in ready if one.starvation.keeps_room(now)]
             or [

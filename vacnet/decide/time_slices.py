@@ -14,6 +14,8 @@ import msgspec
 
 WAIT_SECONDS = 900.0
 """The longest rest, unless workers start slowly."""
+OVERDUE_SECONDS = 30.0
+"""A target whose turn is this late also gets room that is kept for others, or is within their shares."""
 STARTING_PART = 0.1
 """Rounds get longer if starting workers would take more than this part of the time."""
 SLICE_SECONDS_MIN = 60.0

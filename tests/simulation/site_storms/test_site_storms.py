@@ -74,6 +74,11 @@ def test_workers_do_not_stay_back_for_other_workers_after_a_large_probe():
 
 
 @pytest.mark.slow
+def test_large_workers_get_their_overdue_turn_beside_large_machines_for_short_jobs():
+    assert failure_of(draw(4410235)) == ""
+
+
+@pytest.mark.slow
 def test_a_rollout_keeps_its_floor_while_another_target_takes_room_back():
     assert failure_of(draw(783281255, may_have_pilot=False)) == ""
 

@@ -113,6 +113,16 @@ def waits_for_its_turn(space, name):
     space[name].starvation.rest_until = NOW
 
 
+def is_overdue(space, name):
+    count_jobs(space, **{name: 1})
+    space[name].starvation.since = space[name].starvation.waits_from = NOW - 1000
+
+
+def is_almost_overdue(space, name):
+    count_jobs(space, **{name: 1})
+    space[name].starvation.since = space[name].starvation.waits_from = NOW - 900
+
+
 def rests(space, name):
     space[name].starvation.since = NOW
     space[name].starvation.rest_until = NOW + 10
@@ -136,6 +146,9 @@ def is_ordinary(space, name):
     [
         (is_ordinary, is_ordinary, "abc"),
         (lacks_its_minimum, has_room_kept, "a"),
+        (lacks_its_minimum, is_overdue, "a"),
+        (is_overdue, has_room_kept, "a"),
+        (has_room_kept, is_almost_overdue, "a"),
         (has_room_kept, is_in_its_slice, "a"),
         (is_in_its_slice, waits_for_its_turn, "a"),
         (waits_for_its_turn, is_a_resting_worker, "ac"),
@@ -145,7 +158,9 @@ def is_ordinary(space, name):
         (rests, is_a_resting_worker, "abc"),
     ],
 )
-def test_room_goes_to_a_minimum_then_to_whom_it_was_kept_for_then_by_time_slices(a, b, first):
+def test_room_goes_to_a_minimum_then_to_an_overdue_turn_then_to_whom_it_was_kept_for_then_by_time_slices(
+    a, b, first
+):
     space = make_space(*map(make_target, "abc"))
     a(space, "a")
     b(space, "b")

@@ -29,14 +29,12 @@ from vacnet.agent.room.standing import ROUNDING, Standing, Standings
 from vacnet.decide import placement, resources
 from vacnet.decide.resources import Resource
 from vacnet.decide.rule_version import Rules
-from vacnet.decide.time_slices import WAIT_SECONDS
+from vacnet.decide.time_slices import OVERDUE_SECONDS, WAIT_SECONDS
 
 GUESS_SECONDS = 5.0
 """A worker that seemed idle has a job after all if it has not left within this time."""
 FIRST_START_SECONDS = 600.0
 """A slice lasts up to so long for the first job of a target whose start-up time is not known."""
-OVERDUE_SECONDS = 30.0
-"""A taker whose turn is this late also gets the room of targets that are within their shares."""
 
 Leaver = tuple[ScheduledTarget, OwnMachine]
 

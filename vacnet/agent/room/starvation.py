@@ -7,7 +7,7 @@ import math
 import msgspec
 
 from vacnet.decide.target_status import TargetStatus
-from vacnet.decide.time_slices import WAIT_SECONDS
+from vacnet.decide.time_slices import OVERDUE_SECONDS, WAIT_SECONDS
 
 
 class Starvation(msgspec.Struct):
@@ -36,6 +36,10 @@ class Starvation(msgspec.Struct):
     def keeps_room(self, now: float) -> bool:
         """Return whether its only machine has ended during its slice, so that the next one comes first."""
         return self.is_starved and now < self.slice_until
+
+    def is_overdue(self, now: float) -> bool:
+        """Return whether it has waited for longer than any turn should take."""
+        return now >= max(self.waits_from + WAIT_SECONDS, self.explained_until) + OVERDUE_SECONDS
 
     def follow(self, status: TargetStatus, now: float, *, may_have_work: bool) -> None:
         """Follow the target's status. Workers that were asked to leave take no jobs, and do not count."""
