@@ -89,7 +89,7 @@ class SpaceCondition(enum.StrEnum):
 
 
 class TargetProblem(Problem, frozen=True, kw_only=True):
-    """A problem of one target. Its text names the target too."""
+    """A problem of one target. Its text names the target too, unless it is the outage of a server."""
 
     target: str
 
@@ -413,7 +413,9 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
 warning."""
 
 _MEANINGS: Mapping[str, str] = {
-    name: kind.meaning.partition(";")[0] for name, kind in CONDITION_KINDS.items()
+    **{name: kind.meaning.partition(";")[0] for name, kind in CONDITION_KINDS.items()},
+    Measure.DISK_FREE: "the state directory's disk is nearly full",
+    Measure.DROPPED: "the kernel has dropped gossip datagrams",
 }
 
 

@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
+from vacnet.brokers.causes import cause_at, name_of
 from vacnet.brokers.connections import invalid
 from vacnet.brokers.counts import JOBS_MAX, Count
 from vacnet.brokers.failover import Failover
@@ -24,6 +25,16 @@ from vacnet.problems import Problem, ProblemError
 
 REREAD_SECONDS = 60.0
 """A target keeps its revision while any of its files is unreadable, so the variables are read this often."""
+
+
+class NoCountError(UnavailableError):
+    """A queue has given no count."""
+
+    def __init__(self, queue: Queue, problem: Problem, server: str) -> None:
+        """`server` names the one that was asked; it is empty if the fault is elsewhere."""
+        super().__init__(problem.about(f"no job count from the {queue.kind} queue"))
+        self.server = server
+        self.cause = cause_at(server, problem) if server else self.problem
 
 
 class _Expansion(msgspec.Struct, frozen=True):
@@ -74,7 +85,7 @@ class QueueCounter:
         """Return what the queue says. It `may_share` a connection unless workers wait for its jobs.
 
         Raises:
-            UnavailableError: it gives no answer.
+            NoCountError: it gives no answer.
         """
         async with self._lock:
             self._awaits_job = self._may_have_new_job = False
@@ -92,7 +103,8 @@ class QueueCounter:
                 return replace(count, waiting=_in_range(count.waiting), running=running)
             self._awaits_job = True
             self._variables.forget()
-        raise UnavailableError(problem.about(f"no job count from the {queue.kind} queue"))
+            server = self.failover and self.failover.server_at_fault(problem)
+        raise NoCountError(queue, problem, name_of(server) if server else "")
 
     def problems(self) -> list[Problem]:
         """Return what is wrong at the queue's other addresses."""

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from vacnet.brokers.connections import MISTAKES
 from vacnet.brokers.counts import Count
 from vacnet.brokers.poller import Poller
-from vacnet.config.queue import Queue, Service
+from vacnet.config.queue import Queue, Server, Service
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
@@ -68,6 +68,11 @@ class Failover:
         has_moved = any(one.has_moved for one in (count, *others.values()))
         running = 1 if count.running == 0 and runs_elsewhere else count.running
         return replace(count, running=running, has_moved=has_moved, is_replica=False)
+
+    def server_at_fault(self, problem: Problem) -> Server | None:
+        """Return the server whose last poll failed with this problem."""
+        failed = (one for one in self._pollers if one.problem is problem and not one.is_management_at_fault)
+        return next((one.server for one in failed), None)
 
     async def _poll(self, *, may_share: bool) -> dict[Poller, Count]:
         """Return the answers in the order of the addresses. Wait for one that was down only if all are."""

@@ -16,6 +16,7 @@ import msgspec
 
 from vacnet import quantities
 from vacnet.api.answers import Health, HealthNumbers
+from vacnet.api.causes import Cause, causes_of
 from vacnet.api.conditions import (
     CHECK_OR_REMOVE,
     CONDITION_KINDS,
@@ -28,6 +29,7 @@ from vacnet.api.conditions import (
     disk_low,
     percent_free,
 )
+from vacnet.api.space import Trouble
 from vacnet.api.status import Status
 from vacnet.console import model
 from vacnet.problems import Problem
@@ -83,6 +85,7 @@ class Finding(msgspec.Struct, frozen=True):
     problem: Problem
     factories: tuple[str, ...] = ()
     """Where it was found, if the whole space was checked."""
+    target: str = ""
 
 
 class Assessment(msgspec.Struct, frozen=True, kw_only=True):
@@ -91,6 +94,8 @@ class Assessment(msgspec.Struct, frozen=True, kw_only=True):
     status: Status
     findings: tuple[Finding, ...]
     """The worst first."""
+    messages: tuple[Finding, ...] = ()
+    """What people are told in place of `findings`: each cause once."""
     summary: str = ""
     """What the factory is doing; it follows the findings."""
     performance: str = ""
@@ -103,9 +108,35 @@ def judge(health: Health, thresholds: Thresholds) -> Assessment:
     return Assessment(
         status=findings[0].status if findings else Status.OK,
         findings=findings,
+        messages=tuple(map(_message, rated_causes(_as_trouble(one, health.factory) for one in findings))),
         summary=_summary(health),
         performance=_performance(health, thresholds),
     )
+
+
+def rated_causes(troubles: Iterable[Trouble]) -> list[Cause]:
+    """Group troubles whose status follows `--level`. One that is rated OK hides none that is not."""
+    rated = tuple(troubles)
+    bad = causes_of(one for one in rated if one.status != Status.OK.name)
+    return [*bad, *causes_of(one for one in rated if one.status == Status.OK.name)]
+
+
+def _as_trouble(finding: Finding, factory: str) -> Trouble:
+    return Trouble(
+        name=finding.name,
+        target=finding.target,
+        status=finding.status.name,
+        factories=(factory,),
+        said_by=factory,
+        seconds=0.0,
+        problems=(finding.problem,),
+    )
+
+
+def _message(cause: Cause) -> Finding:
+    trouble = cause.trouble
+    problem = msgspec.structs.replace(trouble.problems[0], text=cause.text)
+    return Finding(Status[trouble.status], trouble.name, problem)
 
 
 def unanswered(status: Status, problem: Problem) -> Assessment:
@@ -205,7 +236,7 @@ def line(assessment: Assessment, encoding: str = "utf-8") -> str:
     prefix = f"VACNET {assessment.status.name}: "
     suffix = f" | {assessment.performance}" if assessment.performance else ""
     room = LINE_BYTES_MAX - len(prefix + suffix)
-    findings = assessment.findings
+    findings = assessment.messages or assessment.findings
     texts = [*_describe(findings), assessment.summary]
     if sum(map(len, texts)) > room and any(one.factories for one in findings):
         # Better all troubles of a space than what to do about the first three.

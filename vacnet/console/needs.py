@@ -10,7 +10,8 @@ import msgspec
 
 from vacnet import quantities
 from vacnet.api.answers import SpaceState
-from vacnet.api.conditions import Measure, Topic, general_meaning
+from vacnet.api.causes import Cause, causes_of
+from vacnet.api.conditions import Topic, general_meaning
 from vacnet.api.space import FactoryFlag, FactoryState, TargetState, Trouble
 from vacnet.api.status import Status
 from vacnet.api.vetoes import Veto
@@ -76,14 +77,15 @@ class Need(msgspec.Struct, frozen=True):
 
 def host_troubles(state: SpaceState) -> dict[str, str]:
     """Return the worst trouble of each host that has one, without what to do."""
-    own = (one for one in reversed([*_shown(state)]) if not _is_of_target(one, state))
-    return {name: _text_for(name, one) for one in own for name in one.factories}
+    own = (one for one in reversed(_shown(state)) if not _is_of_target(one.trouble, state))
+    return {name: _text_for(name, one) for one in own for name in one.trouble.factories}
 
 
-def _text_for(host: str, trouble: Trouble) -> str:
+def _text_for(host: str, cause: Cause) -> str:
     """Return the details only for the host that gave them: another may lack a different engine."""
-    if trouble.said_by in {"", host}:
-        return trouble.problems[0].text
+    trouble = cause.trouble
+    if trouble.said_by in {"", host} or cause.is_outage:
+        return cause.text
     general = Problem(trouble.name, general_meaning(trouble.name))
     return (general.about(trouble.target) if trouble.target else general).text
 
@@ -94,7 +96,8 @@ def host_urgencies(state: SpaceState) -> dict[str, Urgency]:
     marks: list[tuple[Sequence[str], Urgency]] = [
         ((host.name,), _host_urgency(host, state)) for host in _noted(state)
     ]
-    marks += [(one.factories, _urgency(one)) for one in _shown(state) if not _is_of_target(one, state)]
+    shown = (one.trouble for one in _shown(state))
+    marks += [(one.factories, _urgency(one)) for one in shown if not _is_of_target(one, state)]
     marks += [((state.factory,), Urgency.WARNING)] if state.warnings and state.troubles is None else []
     for names, urgency in marks:
         found.update({name: min(urgency, found.get(name, urgency)) for name in names})
@@ -113,7 +116,7 @@ def needs_of(state: SpaceState, domain: str, *, folded: bool = True, here: str =
     told = {one.target for one in state.troubles or () if one.name == Topic.MACHINES}
     found = [
         *_host_needs(state, domain, folded=folded),
-        *(need for one in _shown(state) for need in _trouble_needs(one, state, domain, folded=folded)),
+        *(need for one in _shown(state) for need in _cause_needs(one, state, domain, folded=folded)),
         *filter(None, (_target_need(one, is_told=one.name in told) for one in state.targets)),
         *(Need(Urgency.WARNING, here, text) for text in notices if text != state.drain),
         *([Need(Urgency.INTENDED, here, state.drain)] if state.drain and not has_drain_line else []),
@@ -135,17 +138,9 @@ def why_unreported(state: SpaceState) -> Problem:
 # --- troubles ----------------------------------------------------------------------------------------------
 
 
-def _shown(state: SpaceState) -> Iterator[Trouble]:
-    """Yield the troubles that need a line: a drain has the host's own, and a full disk needs only one."""
-    full = {one.factories for one in state.troubles or () if one.name == Veto.DISK.condition_name}
-    low = {one.factories: one.status for one in state.troubles or () if one.name == Measure.DISK_FREE}
-    for one in state.troubles or ():
-        if one.name == Veto.DISK.condition_name:
-            yield msgspec.structs.replace(one, status=low.get(one.factories, one.status))
-        elif one.name != Veto.DRAINING.condition_name and (
-            one.name != Measure.DISK_FREE or one.factories not in full
-        ):
-            yield one
+def _shown(state: SpaceState) -> tuple[Cause, ...]:
+    """Return the causes that need a line. A drain has the host's own."""
+    return causes_of(one for one in state.troubles or () if one.name != Veto.DRAINING.condition_name)
 
 
 def _is_of_target(trouble: Trouble, state: SpaceState) -> bool:
@@ -159,6 +154,19 @@ def _is_of_target(trouble: Trouble, state: SpaceState) -> bool:
 def _urgency(trouble: Trouble) -> Urgency:
     is_broken = trouble.status == Status.CRITICAL.name or trouble.name in {*OF_TARGETS, Topic.MACHINES}
     return Urgency.BROKEN if is_broken else Urgency.WARNING
+
+
+def _cause_needs(cause: Cause, state: SpaceState, domain: str, *, folded: bool) -> Iterator[Need]:
+    trouble = cause.trouble
+    if not cause.is_outage:
+        yield from _trouble_needs(trouble, state, domain, folded=folded)
+        return
+    problem = trouble.problems[0]
+    when = model.since(state.time - trouble.seconds, state.time)
+    who = trouble.target if len(cause.targets) == 1 else f"{len(cause.targets)} targets"
+    text = problem.text if len(cause.targets) == 1 else cause.text
+    text += f", on {_who(trouble.factories, domain, folded=folded)} {when}"
+    yield Need(Urgency.BROKEN, who, str(Problem(problem.code, text, problem.remedy)))
 
 
 def _trouble_needs(trouble: Trouble, state: SpaceState, domain: str, *, folded: bool) -> Iterator[Need]:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from vacnet.api.answers import SpaceState
+from vacnet.api.causes import OUTAGE, Cause
 from vacnet.api.conditions import CHECK_OR_REMOVE, START_OR_REMOVE, Measure, SpaceCondition
 from vacnet.api.processors import processors_of
 from vacnet.api.space import Trouble
 from vacnet.api.status import Status
 from vacnet.api.vetoes import Veto
 from vacnet.console import model
-from vacnet.console.health import Assessment, Finding, Thresholds
+from vacnet.console.health import Assessment, Finding, Thresholds, rated_causes
 from vacnet.console.host_names import as_ranges, common_domain, short_name
 from vacnet.console.needs import why_unreported
 from vacnet.gossip.liveness import Liveness
@@ -25,13 +28,13 @@ WORST_FIRST = (Status.CRITICAL, Status.WARNING, Status.UNKNOWN, Status.OK)
 def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
     """Return the result for the space that a factory sees."""
     domain = common_domain(one.name for one in state.factories)
-    found = [_finding(one, state.time, domain, thresholds) for one in state.troubles or ()]
-    found += _absent(state, domain, thresholds)
+    troubles = [_rated(one, thresholds) for one in state.troubles or ()]
+    others = list(_absent(state, domain, thresholds))
     if state.unreported:
         status = thresholds.severities.get(SpaceCondition.UNREPORTED, Status.UNKNOWN)
         problem = why_unreported(state).about(_hosts(state.unreported, domain))
-        found.append(Finding(status, SpaceCondition.UNREPORTED, problem, state.unreported))
-    findings = tuple(sorted(found, key=lambda one: WORST_FIRST.index(one.status)))
+        others.append(Finding(status, SpaceCondition.UNREPORTED, problem, state.unreported))
+    findings = _worst_first(*(_finding(one, state.time, domain) for one in troubles), *others)
     live = sum(one.is_live for one in state.factories)
     counts = processors_of(state)
     waiting = sum(one.waiting or 0 for one in state.targets)
@@ -41,6 +44,9 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
     return Assessment(
         status=findings[0].status if findings else Status.OK,
         findings=findings,
+        messages=_worst_first(
+            *(_message(one, state.time, domain) for one in rated_causes(troubles)), *others
+        ),
         summary=(
             f"{state.space}: {live} of {plural(len(state.factories), 'host')} live, "
             + (f"{away} away, " if away else "")
@@ -54,13 +60,37 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
     )
 
 
-def _finding(trouble: Trouble, now: float, domain: str, thresholds: Thresholds) -> Finding:
+def _worst_first(*findings: Finding) -> tuple[Finding, ...]:
+    return tuple(sorted(findings, key=lambda one: WORST_FIRST.index(one.status)))
+
+
+def _rated(trouble: Trouble, thresholds: Thresholds) -> Trouble:
     default = Status.CRITICAL if trouble.status == Status.CRITICAL.name else Status.WARNING
+    return replace(trouble, status=thresholds.severities.get(trouble.name, default).name)
+
+
+def _finding(trouble: Trouble, now: float, domain: str) -> Finding:
+    problem = trouble.problems[0]
+    if problem.code == OUTAGE:
+        problem = problem.about(trouble.target)
+    problem = problem.about(_where(trouble, now, domain))
+    return Finding(Status[trouble.status], trouble.name, problem, trouble.factories)
+
+
+def _message(cause: Cause, now: float, domain: str) -> Finding:
+    trouble = cause.trouble
+    finding = _finding(trouble, now, domain)
+    if not cause.is_outage:
+        return finding
+    text = f"{cause.text}, on {_where(trouble, now, domain)}"
+    return replace(finding, problem=replace(trouble.problems[0], text=text))
+
+
+def _where(trouble: Trouble, now: float, domain: str) -> str:
     where = _hosts(trouble.factories, domain)
     if trouble.name != Veto.DRAINING.condition_name:  # its own words say since when
         where += f" {model.since(now - trouble.seconds, now)}"
-    status = thresholds.severities.get(trouble.name, default)
-    return Finding(status, trouble.name, trouble.problems[0].about(where), trouble.factories)
+    return where
 
 
 def _absent(state: SpaceState, domain: str, thresholds: Thresholds) -> Iterator[Finding]:

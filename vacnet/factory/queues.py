@@ -15,9 +15,10 @@ import msgspec
 
 from vacnet.agent.events import AskQueue, QueueAnswered, QueueChanged, QueueEvent, QueueNews
 from vacnet.agent.queues.asking import RETRY_SECONDS
+from vacnet.api.causes import OUTAGE
 from vacnet.api.conditions import ENDING_SECONDS, TargetProblem, Topic
 from vacnet.brokers.command import JobCounter
-from vacnet.brokers.counter import QueueCounter
+from vacnet.brokers.counter import NoCountError, QueueCounter
 from vacnet.brokers.counts import Count
 from vacnet.config.queue import Queue
 from vacnet.config.sections import FetchSettings
@@ -42,11 +43,14 @@ class _Failure(msgspec.Struct):
     problem: TargetProblem
     worded_at: float
     course: Recurrence = msgspec.field(default_factory=Recurrence)
+    server: str = ""
 
     def warning(self, now: float) -> Problem | None:
         if self.course.keeps_returning(now):
             name = self.problem.target
             text = f"the polls of {name}'s queue keep failing now and then"
+            if self.server:
+                text = f"{name}: {self.server} keeps failing now and then"
             return TargetProblem("queue.keeps-failing", text, REMEDY, target=name)
         return self.problem if self.course.fails else None
 
@@ -130,6 +134,8 @@ class QueueAsker:
         answer = QueueAnswered(name, None)
         try:
             count = await self._count(asked)
+        except NoCountError as error:
+            self._note_failure(name, source, _with_cause(name, error.cause), error.server)
         except UnavailableError as error:
             self._note_failure(name, source, _of_target(name, error.problem))
         else:
@@ -149,7 +155,7 @@ class QueueAsker:
             self._review()
             self._tell(QueueNews(tuple(news)))
 
-    def _note_failure(self, name: str, source: Queue | str, problem: TargetProblem) -> None:
+    def _note_failure(self, name: str, source: Queue | str, problem: TargetProblem, server: str = "") -> None:
         self.failure_counts[name] += 1
         now = self._clock()
         failure = self._failures.get(name)
@@ -159,6 +165,7 @@ class QueueAsker:
         if now >= failure.worded_at + quiet_seconds or not failure.course.fails:
             failure.problem = problem
             failure.worded_at = now
+        failure.server = server
         failure.course.note(now, fails=True)
 
     async def _review_regularly(self) -> None:
@@ -183,6 +190,13 @@ class QueueAsker:
             for problem in connection.counter.problems()
         ]
         self._warnings.replace(Topic.QUEUES, [*failures, *at_other_addresses])
+
+
+def _with_cause(name: str, cause: Problem) -> TargetProblem:
+    """An outage has the same words for all targets, so that it is told once."""
+    if cause.code == OUTAGE:
+        return TargetProblem(cause.code, cause.text, cause.remedy, target=name)
+    return _of_target(name, cause)
 
 
 def _of_target(name: str, problem: Problem) -> TargetProblem:

@@ -47,9 +47,10 @@ class Warnings:
         began, ended = INFO_TOPICS.get(topic, (f"{topic}.bad", f"{topic}.good"))
         before = self._topics.pop(topic, ())
         now = tuple(dict.fromkeys(map(flatten, problems)))[:WARNINGS_MAX]
-        for problem in now:
-            if problem not in before:
-                self._notify(Notify(began, {"why": str(problem)}, warning=topic not in INFO_TOPICS))
+        told = set(map(str, before))
+        for why in dict.fromkeys(map(str, now)):  # targets that share a cause have the same words
+            if why not in told:
+                self._notify(Notify(began, {"why": why}, warning=topic not in INFO_TOPICS))
         if now:
             self._topics[topic] = now
         elif before:
