@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.guest.debian import cached, run
 
 _TOP = Path(__file__).parents[1]
-_PACKED = ("vacnet", "conf", "tools/deb", "tools/package", "requirements/run.txt", "pyproject.toml")
+_PACKED = ("vacnet", "conf", "tools/deb", "tools/package", "requirements/web.txt", "pyproject.toml")
 
 
 def built_package() -> Path:

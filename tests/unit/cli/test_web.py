@@ -2,8 +2,11 @@
 
 import asyncio
 import os
+import re
 import socket
+import tomllib
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import pytest
 from aiohttp import ClientSession, WSMsgType
@@ -175,3 +178,11 @@ async def test_the_plot_says_that_no_factory_answers(tmp_path):
         answer = await browser.get(f"{site.address}/plot.svg")
         assert answer.status == 503
         assert str(tmp_path) in await answer.text()
+
+
+def test_the_debian_and_rpm_packages_have_what_it_needs():
+    top = Path(__file__).parents[3]
+    extras = tomllib.loads((top / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    (lock,) = set(re.findall(r"requirements/\w+\.txt", (top / "tools/package/tree").read_text()))
+    locked = re.findall(r"^([\w-]+)==", (top / lock).read_text(), re.MULTILINE)
+    assert {one.partition(">")[0] for one in extras["web"]} <= set(locked)
