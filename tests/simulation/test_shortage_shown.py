@@ -109,3 +109,12 @@ def test_the_view_works_out_no_shares_for_targets_without_jobs(monkeypatch):
     site = CompetingSite(1, 2, app=minimum(2), mail=(WORKERS, NO_JOBS)).until(100)
     monkeypatch.delattr(Standings, "of")
     assert [one.shortage for one in view_of(site.nodes[0].agent, 100).targets] == [None, None]
+
+
+def test_a_host_without_the_gpu_knows_that_and_which_host_has_one():
+    site = CompetingSite(1, 4, more_hosts="count = 1\nprocessors = 4\ngpus = 1", a=(GPU, backlog())).until(
+        100
+    )
+    small, large = (why_of(node.agent, "a", site.clock.now) for node in site.nodes)
+    assert (bool(small.too_large), bool(large.too_large)) == (True, False)
+    assert [one.factory for one in small.has if one.possible] == [large.factory]

@@ -54,6 +54,8 @@ class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Unproven machines that are idle at an age at which others have shown their work."""
     proven_earlier: int = 0
     """The part of `proven` that was started in earlier windows, and so does not let the target grow."""
+    possible: int = 0
+    """Processors that the factory could give to the target if it had no other machines. 0 if unknown."""
 
 
 class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -251,6 +253,8 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """Null unless the CPU time and age of machines can show that they have work."""
     gain: int | None = None
     """The target's `gain` setting. Null in older releases."""
+    too_large: str = ""
+    """What a machine needs and this host never has, whatever `reason` says. Empty if it fits."""
 
 
 def describe_queue(queue: QueueFacts) -> str:

@@ -1,4 +1,4 @@
-"""`vacnet why`: why a factory is or is not starting machines."""
+"""`vacnet why`: why machines of a target are or are not starting."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from vacnet.console.machines import shown_message
 from vacnet.console.model import clean
 from vacnet.console.why import past, proof
 from vacnet.console.why_answer import ENDED_READ, answer, last_bad_machine, last_crash
+from vacnet.console.why_space import survey_of
 from vacnet.quantities import duration
 
 NO_TARGET = (
@@ -42,8 +43,9 @@ def why(
 ) -> None:
     """Explain why workers are or are not starting, and what you can do about it.
 
-    The main reason is shown first. If you do not give a TARGET, the command
-    explains every target.
+    The main reason is shown first. If this host cannot run the target, the command
+    asks other hosts, except with --factory, --full or --json. If you do not give a
+    TARGET, the command explains every target.
 
     Example: vacnet why lhcb-prod
 
@@ -69,13 +71,17 @@ def why(
     state = client.space()
     if target:
         with suggest_target(client, target):
-            _explain(client, _ask_why(client, factory, target), state, options, full=full)
+            _explain(
+                client, _ask_why(client, factory, target), state, options, full=full, alone=bool(factory)
+            )
         return
     missing = [] if factory else [one.words for one in state.bad_pipes]
     missing += [] if factory else [f"{one.name} cannot be used: {one.words}" for one in state.refused]
     for each in state.targets:
         try:
-            _explain(client, _ask_why(client, factory, each.name), state, options, full=full)
+            _explain(
+                client, _ask_why(client, factory, each.name), state, options, full=full, alone=bool(factory)
+            )
         except ClientError as error:
             if error.problem.code != "target.unknown":
                 raise
@@ -109,8 +115,9 @@ def _last_lines(client: Client, space: SpaceState, target: str) -> list[str]:
 
 
 def _explain(
-    client: Client, state: WhyState, space: SpaceState, options: FactoryOptions, *, full: bool
+    client: Client, state: WhyState, space: SpaceState, options: FactoryOptions, *, full: bool, alone: bool
 ) -> None:
+    """Print the answer for one target; with `alone`, no other factory is asked for its decision."""
     if options.json:
         output.print_json(state)
         return
@@ -119,7 +126,9 @@ def _explain(
     else:
         last = last_bad_machine(space, state.why.target, client.machines_of)
         lines = _last_lines(client, space, state.why.target) if last or state.factory == space.factory else []
-        text = answer(state.why, _width(), space, _first_end(client, state, space), last, lines)
+        survey = None if alone else survey_of(state.why, client.why_of)
+        first_end = None if survey else _first_end(client, state, space)
+        text = answer(state.why, _width(), space, first_end, last, lines, survey)
     for paragraph in (text, *map(clean, state.flaws)):
         print(paragraph, end="\n\n")
 

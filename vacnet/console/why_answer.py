@@ -1,7 +1,8 @@
 """`vacnet why`: what is so, then what to do.
 
-It shows only the deciding reason: the first veto of the host or, if there is none, the reason of the target.
-`api/rules.py` has the advice for each rule. Calculations are left to the proof.
+It shows only the deciding reason: a cause in the whole space (`why_space.py`), else the first veto of the
+host, else the reason of the target. `api/rules.py` has the advice for each rule. Calculations are left to
+the proof.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from vacnet.console.why_room import (
     share_of_resource,
     taking_back_lines,
 )
+from vacnet.console.why_space import Survey, dead_queue, no_host, obstacle_lines, obstacle_remedies
 from vacnet.decide.resources import Resource
 from vacnet.outcomes import Kind
 from vacnet.quantities import duration, plural
@@ -77,12 +79,16 @@ def answer(
     first_end: float | None = None,
     last: MachineState | None = None,
     output: Sequence[str] = (),
+    survey: Survey | None = None,
 ) -> str:
     """Return why machines are or are not starting, and what helps.
 
     `space` tells how the target is doing, `first_end` when a machine of the factory must end (Unix time),
     `last` is what `last_bad_machine` has found, and `output` has the last lines of a bad machine here.
+    If the `survey` has found another host that can run the target, the answer is about that host.
     """
+    passed_over = survey.unable[:1] if survey and survey.able else ()
+    why = survey.able if survey and survey.able else why
     rules = [reason.rule for reason in (*why.vetoes, why.reason) if reason is not None] or [""]
     if rule_before := rule_before_room(why):
         rules.insert(0, rule_before)
@@ -90,8 +96,13 @@ def answer(
     has_share, standing = _standing(target, space, why) if space and target else (False, "")
     there = f" --factory {why.factory}" if space is not None and space.factory != why.factory else ""
     proof = dict(proof_steps(why, width, plain=bool(target and target.stays)))
-    facts: list[tuple[str, Sequence[str]]] = [("Here", proof["Here"])]
-    if space and target and (trouble := _trouble(target, why)):
+    facts: list[tuple[str, Sequence[str]]] = [("There" if passed_over else "Here", proof["Here"])]
+    dead = dead_queue(why, space)
+    if cause := dead or (no_host(survey, space) if survey and space else None):
+        head = cause.head
+        remedies = list(cause.remedies)
+        facts = [*(cause.steps or facts), ("Output", output)]
+    elif space and target and (trouble := _trouble(target, why)):
         head = f"{why.target}: {trouble}"
         remedies = _failure_remedies(target, why, last)
         facts[:0] = [("Last", [_last_end(target, last, space.time)]), ("Output", output)]
@@ -108,9 +119,11 @@ def answer(
         room = [*holder_lines(why), probe_line(why), *taking_back_lines(why)] if is_about_room else []
         facts += [("Output", output), ("Room", room), ("Has", [standing])]
         remedies = [f"on {why.factory}:", *remedies] if remedies and there else remedies
-    bad_polls = _warnings(why.target, space, Topic.QUEUES)
+    bad_polls = [] if dead else _warnings(why.target, space, Topic.QUEUES)
+    remedies += [*obstacle_remedies(passed_over), *([] if dead or bad_polls else _queue_remedy(why))]
     steps = [
         *facts,
+        ("Here", obstacle_lines(passed_over)),
         ("Past", proof["Past"][:1]),
         ("Queue", proof["Queue"]),
         ("Minimum", proof["Minimum"]),
@@ -123,7 +136,7 @@ def answer(
             "Warning",
             [*_warnings(why.target, space, Topic.STOP_SIGNAL, Topic.OOM_KILLS, Topic.JOBS), *bad_polls],
         ),
-        ("Do", [*remedies, *([] if bad_polls else _queue_remedy(why)), *_rollout_remedy(why)]),
+        ("Do", [*remedies, *_rollout_remedy(why)]),
         ("More", [f"`vacnet why {why.target}{there} --full` shows every number"]),
     ]
     return as_page(head, steps, width)

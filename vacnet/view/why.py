@@ -31,10 +31,13 @@ from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TICKETS, Hold
 from vacnet.view.evidence import evidence_facts
 from vacnet.view.past_shares import past_share_of
 from vacnet.view.queues import queue_of
-from vacnet.view.reasons import explain_target
+from vacnet.view.reasons import explain_target, why_too_large
 from vacnet.view.rollouts import rollout_of
 from vacnet.view.shortage import Shortages, minimum_of
 from vacnet.view.vetoes import explain_vetoes
+
+QUOTA_RULES = frozenset({Rule.QUOTA_UNKNOWN, Rule.QUOTA_USED_UP})
+"""A factory in a cloud then offers less than usual."""
 
 
 def why_of(agent: Agent, name: str, now: float) -> Why | None:
@@ -53,6 +56,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         weight=settings.weight,
     )
     lacks_room = target.reason is not None and target.reason.rule == Rule.FIT_NONE
+    is_size_unknown = target.reason is not None and target.reason.rule in QUOTA_RULES
     reports = (own, *target.space.others())
     counts = tuple(_counts(one, status, int(target.space.tier_of(one.factory)), now) for one in reports)
     likely = scheduler.capacity.room_likely_in(target, now) if lacks_room else math.inf
@@ -84,6 +88,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         shortage=Shortages(scheduler, now).of(target),
         evidence=evidence_facts(target, now),
         gain=definition.gain,
+        too_large="" if is_size_unknown else why_too_large(definition, scheduler.capacity.whole()),
     )
 
 
@@ -118,6 +123,7 @@ def _counts(report: TargetReport, status: TargetStatus, delay: int, now: float) 
         overflow_after_seconds=delay,
         machines_waiting=row.machines_waiting if report.live else 0,
         proven_earlier=row.proven_earlier if report.live else 0,
+        possible=row.processors_possible,
     )
 
 

@@ -171,3 +171,21 @@ def test_why_shows_a_crash_on_this_host_until_it_is_old_and_a_later_machine_work
     }
     with answering(short_path / "control.sock", answers() | given) as socket:
         assert ("Traceback" in vacnet("why", "a", socket=socket).stdout) == is_shown
+
+
+@pytest.mark.parametrize("options", [(), ("--factory", IDLE.factory)], ids=["space", "one-host"])
+def test_why_asks_a_host_that_can_run_the_target_unless_one_is_named(vacnet, short_path, options):
+    there = IDLE.has[1].factory
+    small = WhyState(
+        factory=IDLE.factory, time=scenes.NOW, why=structs.replace(IDLE, too_large="needs 1 GPU")
+    )
+    more = {
+        "/v1/targets/idle/why": small,
+        f"/v1/factories/{IDLE.factory}/targets/idle/why": small,
+        f"/v1/factories/{there}/targets/idle/why": structs.replace(
+            small, why=structs.replace(IDLE, factory=there)
+        ),
+    }
+    with answering(short_path / "control.sock", answers() | more) as socket:
+        head = vacnet("why", "idle", *options, socket=socket).stdout.partition(":")[0]
+    assert head == f"idle on {IDLE.factory if options else there}"
