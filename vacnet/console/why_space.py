@@ -25,6 +25,7 @@ from vacnet.quantities import duration
 ASKED_MAX = 8
 FAILURES_MAX = 2
 """A host that has only just died takes seconds to fail."""
+NO_ANSWER = "remote.no-answer"
 NOT_HERE = frozenset(
     {
         Rule.HOLD_HERE,
@@ -60,9 +61,9 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     able: Why | None = None
     """The answer of a host that can."""
     unanswered: tuple[str, ...] = ()
-    """Live hosts that were asked in vain."""
+    """Hosts that count as live, but did not answer in time."""
     is_complete: bool = False
-    """Whether every live host that has the target was asked."""
+    """Whether every live host that has the target is `unable` or `unanswered`."""
 
 
 class SpaceCause(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,12 +81,14 @@ def survey_of(here: Why, why_of: Callable[[str, str], WhyState]) -> Survey | Non
     others = sorted((one for one in here.has if one.live and one.factory != here.factory), key=_rank)
     unable = [here]
     unanswered: list[str] = []
+    failures = 0
     for other in others[:ASKED_MAX]:
         try:
             there = why_of(other.factory, here.target).why
-        except ClientError:
-            unanswered.append(other.factory)
-            if len(unanswered) == FAILURES_MAX:
+        except ClientError as error:
+            if error.problem.code == NO_ANSWER:
+                unanswered.append(other.factory)
+            if (failures := failures + 1) == FAILURES_MAX:
                 break
             continue
         if obstacle(there) is None:
