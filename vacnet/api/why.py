@@ -278,9 +278,8 @@ def describe_queue(queue: QueueFacts) -> str:
     if not queue.fails_on:
         return words
     first, *rest = queue.fails_on
-    return f"{words}; {source if queue.is_command else 'polling'} fails on {first}" + (
-        f" and {len(rest)} more" if rest else ""
-    )
+    more = "" if not rest else f" and {len(rest)} more" if rest[1:] else f" and {rest[0]}"
+    return f"{words}; {source if queue.is_command else 'polling'} fails on {first}{more}"
 
 
 def _describe_count(queue: QueueFacts, ago: str) -> str:
@@ -292,10 +291,16 @@ def _describe_count(queue: QueueFacts, ago: str) -> str:
     if queue.set_aside:
         words += f"; machines could not take {queue.set_aside} of them"
     if queue.slots:
-        words += f"; workers can run {plural(queue.slots, 'job')} at once"
+        words += f"; {_describe_slots(queue.slots, queue.running or 0)}"
     if queue.slots and not queue.min_machines_running:
         words += f", and the last worker exits after {duration(queue.idle_seconds)} without jobs"
     if queue.spare_machines:
         words += f"; {queue.spare} of {plural(queue.spare_machines, 'spare machine')}"
         words += ", because its share allows no more" if queue.is_at_share else ""
     return words
+
+
+def _describe_slots(slots: int, running: int) -> str:
+    """Workers may run more jobs than their settings say, and those that are leaving still run theirs."""
+    sized = f"workers are sized for {plural(slots, 'job')} at once"
+    return f"{sized}, not counting any that are leaving" if running > slots else sized

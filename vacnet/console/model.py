@@ -274,9 +274,10 @@ def since(began: float, now: float) -> str:
 
 
 def summarize_names(names: Sequence[str]) -> str:
-    """Return the first few names, and how many more there are."""
-    left = len(names) - NAMES_SHOWN
-    return ", ".join(map(clean, names[:NAMES_SHOWN])) + (f" and {left} more" if left > 0 else "")
+    """Return the first few names, and how many more there are. One more is named, which is no longer."""
+    if (left := len(names) - NAMES_SHOWN) <= 1:
+        return ", ".join(map(clean, names))
+    return f"{', '.join(map(clean, names[:NAMES_SHOWN]))} and {left} more"
 
 
 # --- how old an answer is ----------------------------------------------------------------------------------

@@ -240,8 +240,7 @@ def _candidates(why: Why) -> str:
 
 
 def _host_order(why: Why) -> str:
-    left = len(why.host_order) - CANDIDATES_SHOWN
-    names = ", ".join(why.host_order[:CANDIDATES_SHOWN]) + (f", and {left} more" if left > 0 else "")
+    names = model.summarize_names(why.host_order)
     return f"hosts that other targets need least go first, the fullest host first: {names}"
 
 

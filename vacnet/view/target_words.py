@@ -29,7 +29,8 @@ def explain_window(target: ScheduledTarget, outcomes: Sequence[OutcomeState], no
     waiting = describe_waiting(status)
     if status.state is WindowState.GROWING:
         found = plural(status.proofs, "machine")
-        words = f"{found} found work; {waiting or 'each success lets more machines start'}"
+        then = "each success lets more machines start" if status.candidates else "no host can start more now"
+        words = f"{found} found work; {waiting or then}"
     elif not status.machines_running + status.machines_starting:
         words = "no machine is running"
     elif status.demand.is_known:  # most have a job, although their age does not prove it yet

@@ -11,6 +11,7 @@ import tomllib
 from contextlib import ExitStack
 
 import pytest
+from msgspec.structs import replace
 
 from tests import wording
 from tests.support.canned_factory import answering
@@ -392,3 +393,9 @@ def test_a_new_host_with_gpus_is_named_unless_the_site_makes_it_offer_them(hosts
     warnings = install.unused_gpus(site, install.Plan(new=site.others, facts=facts))
     assert list(warnings) == [site.others[0]] * is_told
     wording.check(list(warnings.values()))
+
+
+def test_the_plan_names_several_logins_without_making_up_a_command(hosts):
+    site = hosts.find(peers=["desk.test", "gpu.test"])
+    others = tuple(replace(one, ssh=one.name.partition(".")[0]) for one in site.others)
+    wording.check(ssh_lines(replace(site, others=others)))

@@ -128,3 +128,8 @@ def test_in_ascii_a_bar_keeps_its_width(part, mark, width):
     bar = ascii_only(draw_bar(Bar(part, mark), width))
     assert bar.isascii()
     assert len(bar) == width
+
+
+@pytest.mark.parametrize(("names", "text"), [("abcd", "a, b, c, d"), ("abcde", "a, b, c and 2 more")])
+def test_one_more_name_is_named_and_not_counted(names, text):
+    assert model.summarize_names(list(names)) == text

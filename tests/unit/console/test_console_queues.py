@@ -125,3 +125,11 @@ def test_every_number_of_a_proof_with_a_queue_follows_from_the_others():
             assert wrong(facts) == []
             states.add(facts["window"]["state"])
     assert states == {"empty", "open", "back-off", "probing"}
+
+
+def test_a_growing_target_on_full_hosts_is_promised_no_more_machines():
+    run = Run(1, 2, {"t": ("target_share = 1", "")})
+    while sum(run.until(run.clock.now + 1).processors().values()) < 2 or not targets(run)["t"].proofs:
+        assert run.clock.now < 3600
+    assert targets(run)["t"].state == "growing"
+    wording.check(targets(run)["t"].words)

@@ -14,7 +14,7 @@ from vacnet.api.conditions import Topic
 from vacnet.api.rules import Reason, Rule
 from vacnet.api.space import Trouble
 from vacnet.api.vetoes import Veto
-from vacnet.api.why import QueueFacts
+from vacnet.api.why import QueueFacts, describe_queue
 from vacnet.console.why_answer import answer
 from vacnet.console.why_space import ASKED_MAX, FAILURES_MAX, survey_of
 from vacnet.problems import Problem
@@ -82,6 +82,13 @@ def test_the_dead_host_that_had_the_only_gpu_comes_first(state):
 
 def test_a_host_that_has_only_just_died_comes_first_too():
     assert GPU in page(TRAIN, site(), {SMALL: TRAIN})[0]
+
+
+def test_a_host_that_cannot_be_asked_is_not_taken_for_dead():
+    def why_of(_factory, _target):
+        raise ClientError("remote.too-old", "its release is too old")
+
+    assert answer(TRAIN, 100, site(), survey=survey_of(TRAIN, why_of)) == answer(TRAIN, 100, site())
 
 
 def test_an_absent_host_is_not_blamed_unless_it_could_run_the_target():
@@ -156,3 +163,8 @@ def test_a_dead_queue_comes_first_before_its_warning_has_arrived():
 def test_a_failed_poll_that_stops_nothing_does_not_come_first(changes):
     head, text = page(replace(FULL, queue=replace(SILENT, **changes)), outage(), {})
     assert (REFUSED.text in head, REFUSED.text in text) == (False, True)
+
+
+def test_more_jobs_than_the_workers_are_sized_for_are_explained():
+    queue = replace(SILENT, waiting=0, asked_by=HERE, running=8, slots=4, fails_on=(HERE, SMALL))
+    wording.check(describe_queue(queue))

@@ -75,7 +75,7 @@ def ssh_lines(site: Site) -> list[str]:
     hosts = [one for one in site.others if one.is_trusted and one.ssh != one.name]
     names = as_ranges(one.name for one in hosts)
     ssh = as_ranges({one.ssh for one in hosts})
-    return [f"{','.join(names)}: connecting with `ssh {','.join(ssh)}`"] if hosts else []
+    return [f"{','.join(names)}: connecting by ssh to {', '.join(ssh)}"] if hosts else []
 
 
 # --- confirming ---------------------------------------------------------------------------------------------
