@@ -152,6 +152,8 @@ local SHAPES = {
         { "failed_per_hour", "int" },
         { "is_whole_queue", "bool" },
         { "oldest_seconds", "int" },
+        { "succeeded_per_minute", "int" },
+        { "is_estimated", "bool" },
     },
     Replaced = {
         { "streak", "int" },
@@ -168,6 +170,16 @@ local SHAPES = {
     Lost = {
         { "machines", "int" },
         { "processors", "int" },
+    },
+    Work = {
+        { "succeeded", "int" },
+        { "failed", "int" },
+        { "estimated", "int" },
+        { "unjudged", "int" },
+        { "misses", "int" },
+        { "empty_seconds", "int" },
+        { "is_whole_queue", "bool" },
+        { "cpu_percent", "int" },
     },
     TargetRow = {
         { "target", "str" },
@@ -227,6 +239,7 @@ local SHAPES = {
         { "settings_version", "int" },
         { "pilots", "shape", "Pilots" },
         { "lost", "shape", "Lost" },
+        { "work", "shape", "Work" },
     },
     Announce = {
         { "start", "int" },

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import fields
 
 from vacnet.brokers.libraries.parts import parts_of
+from vacnet.brokers.redis_ages import Ages
 from vacnet.brokers.redis_layout import Layout
 from vacnet.config.libraries import kinds
 from vacnet.config.libraries.kinds import LIBRARIES, QueueKind
@@ -65,6 +66,11 @@ def test_a_library_has_reports_in_both_modules_or_in_neither(kind):
     library = LIBRARIES[kind]
     assert library.has_reports is (parts_of(kind).reports is not None)
     assert library.has_reports or not (library.reports_done_jobs or library.may_miss_signal)
+
+
+@pytest.mark.parametrize("kind", LIBRARIES)
+def test_a_library_notes_the_times_of_jobs_in_both_modules_or_in_neither(kind):
+    assert LIBRARIES[kind].notes_job_times is (parts_of(kind).ages is not Ages)
 
 
 @pytest.mark.parametrize("kind", LIBRARIES)

@@ -18,8 +18,9 @@ from vacnet.decide import tickets
 from vacnet.simulate.node import Node
 from vacnet.simulate.payloads import Workload
 from vacnet.simulate.site import Arrival
+from vacnet.view.figures import published_rates
 from vacnet.view.long_running import IgnoredRequests
-from vacnet.view.workers import faulty_workers, published_rates
+from vacnet.view.workers import faulty_workers
 
 pytestmark = pytest.mark.medium
 

@@ -133,6 +133,17 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         ),
         "pilots": ("", "what is known of machines that look for work; left out if all of it is 0"),
         "lost": ("", "faulty workers that no longer count; left out if there are none"),
+        "work": ("", "what its machines have done; left out if there is nothing to tell"),
+    },
+    "Work": {
+        "succeeded": ("jobs", "since the factory started, modulo 2^32, like the next five fields"),
+        "failed": ("jobs", "attempts that have failed; not those that Celery retries"),
+        "estimated": ("jobs", "the part of both whose result was estimated"),
+        "unjudged": ("jobs", "further attempts that have ended, with an unknown result"),
+        "misses": ("", "how often jobs may have gone uncounted"),
+        "empty_seconds": ("seconds", "the life of the machines that found no work, times their processors"),
+        "is_whole_queue": ("", "the jobs are the broker's own counts for all workers, at this row's answer"),
+        "cpu_percent": ("", "how much of their processors the machines have used lately; nil if unknown"),
     },
     "Lost": {
         "machines": ("machines", "faulty workers that were asked to leave, and have outlasted their grace"),
@@ -156,6 +167,11 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             "seconds",
             "how long the oldest job had waited at this row's answer; nil if unknown",
         ),
+        "succeeded_per_minute": (
+            "jobs",
+            "those of `done_per_minute` that succeeded; nil if all that did not fail",
+        ),
+        "is_estimated": ("", "some of the results were estimated"),
     },
     "Replaced": {
         "streak": ("machines", "faulty workers that the space has replaced in a row without helping"),

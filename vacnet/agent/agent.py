@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from vacnet.agent import events
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.events import AgentSettings, Effect, Notify, Restored
+from vacnet.agent.fitness import is_unusable
 from vacnet.agent.host_facts import HostFacts
 from vacnet.agent.inbox import URGENT_DELAY_SECONDS, GossipInbox
 from vacnet.agent.local_target import LocalTarget
@@ -33,12 +34,14 @@ from vacnet.agent.queues.asking import GAP_SECONDS_COLD, GAP_SECONDS_MIN
 from vacnet.agent.readiness import Host
 from vacnet.agent.restore import replay, restore
 from vacnet.agent.scheduler import Scheduler
+from vacnet.agent.space_totals import SpaceTotals
 from vacnet.agent.workers.news import WorkerChecked, WorkersReported
+from vacnet.agent.workers.throughput import HOUR
 from vacnet.api.rules import Decision
 from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.core import Datagram, GossipConfig
 from vacnet.gossip.protocol import Gossip
-from vacnet.gossip.rows import TargetRow, next_hold
+from vacnet.gossip.rows import Flags, TargetRow, next_hold
 from vacnet.gossip.security import KeyRing
 
 
@@ -71,6 +74,7 @@ class Agent:
         )
         self.scheduler = Scheduler(self.host, self.gossip.table, rng)
         self.activity = RecentActivity()
+        self.totals: dict[str, SpaceTotals] = {}
         self.gossip.set_members(restored.members, now)
         self._effects: list[Effect] = []
         self._inbox = GossipInbox(self.scheduler, self.activity, self._effects)
@@ -80,6 +84,10 @@ class Agent:
         restore(self.scheduler, restored, now, self._report_bug)
         for end in restored.ends:
             self.activity.add_end(end.target, settings.factory, end.code, end.at)
+        worked = {one.target for one in restored.ends if now < one.at + HOUR}
+        worked.update(one.target for one in restored.machines if one.outcome is None)
+        for name in worked & self.scheduler.targets.keys():  # their jobs were counted by another process
+            self.scheduler.targets[name].work.misses = 1
         self._follow_up(now)
 
     @property
@@ -97,7 +105,7 @@ class Agent:
             self._machine_changed(event, now)
         elif isinstance(event, events.MachineAdopted):
             self._adopt(event.machine, now)
-        elif isinstance(event, events.MachinesMeasured):
+        elif isinstance(event, events.MachinesMeasured | events.MachinesRead):
             self._machines_measured(event, now)
         elif isinstance(event, events.RoomFreed):
             self.scheduler.capacity.end_epilog(event.uuid, now)
@@ -178,6 +186,7 @@ class Agent:
             case events.MachineEnded() if machine.unfinished:
                 if event.cpu_seconds is not None:
                     machine.cpu.add(event.cpu_seconds, now)
+                target.work.end(machine, event, now, is_adopted=machine.created_at < target.watch.began_at)
                 end = space.source.judge_end(machine, event.outcome, space.others, now)
                 local.end(machine, end.outcome, event.lived_seconds, now)
                 rollout.note_end(machine, end.outcome, now, ran_jobs=end.ran_jobs)
@@ -190,11 +199,28 @@ class Agent:
                 return
         self.scheduler.target_changed(local.target.name, now)
 
-    def _machines_measured(self, event: events.MachinesMeasured, now: float) -> None:
+    def _machines_measured(self, event: events.MachinesMeasured | events.MachinesRead, now: float) -> None:
+        if isinstance(event, events.MachinesRead):
+            self._machines_read(event, now)
+            return
         for target in self.scheduler.targets.values():
             with self._pausing_on_bug(target.name, now):
                 if target.local.measure(event.cpu_seconds, now):
                     self.scheduler.target_changed(target.name, now)
+
+    def _machines_read(self, event: events.MachinesRead, now: float) -> None:
+        changed = []
+        for target in self.scheduler.targets.values():
+            with self._pausing_on_bug(target.name, now):
+                machines = [one for one in target.local.unfinished() if one.uuid in event.readings]
+                for one in machines:
+                    is_adopted = one.created_at < target.watch.began_at
+                    target.work.read(one, event.readings[one.uuid], now, is_adopted=is_adopted)
+                if machines:
+                    target.work.update_cpu(now)
+                    if target.row and target.row.work != target.work.row(target.watch):
+                        changed.append(target)
+        self._publish_rows(changed, now)
 
     def _control(self, event: events.ControlEvent, now: float) -> None:
         match event:
@@ -282,7 +308,7 @@ class Agent:
         is_repeated = answer.waiting == 0 and queue.state == before and not target.has_bug
         if row and row.waiting_at is not None and is_repeated and space.is_at_rest(now):
             row = replace(row, waiting_at=queue.answered_at, asking_seconds=queue.asking_seconds)
-            row = target.row = replace(row, jobs=target.watch.jobs(now))
+            row = target.row = replace(row, jobs=target.watch.jobs(now), work=target.work.row(target.watch))
             space.repeat_answer(self.settings.factory, row, now)
             self.gossip.set_target_row(row, now)
         else:
@@ -421,13 +447,17 @@ class Agent:
     def _publish_factory(self, now: float) -> None:
         targets = self.scheduler.targets
         try:
-            free = self.scheduler.capacity.free(now).processors
+            room = self.scheduler.capacity.free(now)
+            free = room.processors
+            is_blocked = not self.host.vetoes and is_unusable(room, targets.values())
         except Exception as error:  # noqa: BLE001 (running machines carry on)
             free = 0
+            is_blocked = False
             for name in targets:
                 self._pause(name, error, now)
         suspect = any(target.local.self_check.suspicion.count for target in targets.values())
-        self.gossip.set_factory_row(self.host.row(self._instance, free, suspect=suspect), now)
+        row = self.host.row(self._instance, free, suspect=suspect)
+        self.gossip.set_factory_row(replace(row, flags=row.flags | Flags.BLOCKED) if is_blocked else row, now)
 
     def _publish_rows(self, targets: Iterable[ScheduledTarget], now: float) -> None:
         with self.scheduler.capacity.same_occupants():

@@ -24,6 +24,7 @@ from vacnet.agent.claims import OwnClaim, OwnReservation, OwnTurn
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.long_running.own_rollout import OwnRollout
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.own_work import OwnWork
 from vacnet.agent.readiness import Host
 from vacnet.agent.room.awaited import AwaitedRoom
 from vacnet.agent.room.next_probe import NextProbe
@@ -71,6 +72,7 @@ class ScheduledTarget(msgspec.Struct):
     claim: OwnClaim
     reservation: OwnReservation
     watch: WorkerWatch
+    work: OwnWork = msgspec.field(default_factory=OwnWork)
     awaited: AwaitedRoom = msgspec.field(default_factory=AwaitedRoom)
     starvation: Starvation = msgspec.field(default_factory=Starvation)
     next_probe: NextProbe = msgspec.field(default_factory=NextProbe)

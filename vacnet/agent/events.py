@@ -13,7 +13,7 @@ from types import MappingProxyType
 import msgspec
 
 from vacnet.agent.host_facts import HostFacts
-from vacnet.agent.workers.news import QueueCounters, WorkerChecked, WorkersReported
+from vacnet.agent.workers.news import QueueCounters, Results, WorkerChecked, WorkersReported
 from vacnet.api.rules import Decision
 from vacnet.config.model import Target
 from vacnet.decide.host_failures import Suspicion
@@ -293,6 +293,22 @@ class MachineEnded(msgspec.Struct, frozen=True):
     """If so, its room stays taken until `RoomFreed`."""
     cpu_seconds: float | None = None
     """The CPU time that it has used; None if its engine does not measure that."""
+    jobs: Results | None = None
+    """As in `Reading`."""
+
+
+class Reading(msgspec.Struct, frozen=True):
+    """What a machine has done so far; None where that is unknown."""
+
+    cpu_seconds: float | None
+    jobs: Results | None = None
+    """What it has counted in `job_counts`."""
+
+
+class MachinesRead(msgspec.Struct, frozen=True):
+    """The readings of running machines by UUID, for people. No decision depends on them."""
+
+    readings: Mapping[str, Reading]
 
 
 class MachinesMeasured(msgspec.Struct, frozen=True):
@@ -463,6 +479,7 @@ Event = (
     | MachineAdopted
     | MachineNews
     | MachinesMeasured
+    | MachinesRead
     | RoomFreed
     | TargetEvent
     | QueueEvent

@@ -11,12 +11,12 @@ Otherwise, lack of room, caps and a busy moment say nothing about fitness.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
-from vacnet.agent.capacity import Capacity
+from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.api.rules import Rule
-from vacnet.decide import host_order
+from vacnet.decide import host_order, placement
 from vacnet.decide.host_order import Fitness
 
 UNFIT = (
@@ -43,6 +43,16 @@ def fitness_of(check: StartCheck) -> Fitness:
     if check.host.has_lasting_veto or any(CONSTRAINTS[rule](check) for rule in UNFIT):
         return Fitness.UNFIT
     return Fitness.DOUBTED if check.now < check.local.self_check.doubted_until else Fitness.FIT
+
+
+def is_unusable(free: placement.Resources, targets: Iterable[ScheduledTarget]) -> bool:
+    """Return whether no target could use a host's free processors, even if it had work."""
+    offered = [one for one in targets if one.has_share]
+    if not (free.processors and offered):
+        return False
+    return not any(
+        one.local.fitness is not Fitness.UNFIT and placement.fits(one.definition, free) for one in offered
+    )
 
 
 def announce_need(capacity: Capacity, only_elsewhere: Collection[str]) -> None:

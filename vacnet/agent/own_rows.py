@@ -33,6 +33,7 @@ def row_of(scheduler: Scheduler, target: ScheduledTarget, now: float) -> TargetR
         rollout=target.rollout.row(target.local, now),
         version=version,
         runs_version=version > 0 and runs_version(target, scheduler.capacity),
+        work=target.work.row(target.watch),
         wants_trial=target.name in facts.trials,
     )
 

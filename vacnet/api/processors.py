@@ -48,7 +48,7 @@ def count_processors(factories: Iterable[FactoryState]) -> ProcessorCounts:
         if factory.overflow_after_seconds:  # in any state, or each restart of a cloud would swell the total
             reserve = reserve + free
             free = 0
-        if factory.is_live and _STARTS_NOTHING.isdisjoint(factory.flags):
+        if factory.is_live and not factory.is_blocked and _STARTS_NOTHING.isdisjoint(factory.flags):
             in_use = in_use + used
             idle = idle + free
         elif factory.is_silent:

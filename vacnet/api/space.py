@@ -14,7 +14,7 @@ from vacnet.api.concerns import FAULTS, WAITS
 from vacnet.api.evidence import Evidence
 from vacnet.api.past_share import PastShare
 from vacnet.api.shortage import Minimum, Shortage
-from vacnet.api.workers import JobRates
+from vacnet.api.workers import CpuUse, JobRates, WorkTotals
 from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS
 from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem
@@ -171,6 +171,19 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     """The jobs that its workers report as running, without workers that are leaving. Null if none reports."""
     workers_unreported: int = 0
     """Its workers whose jobs are missing from `jobs_running`. 0 if that is null."""
+    jobs_unacked: int | None = None
+    """Tasks that workers have fetched but not acknowledged: prefetched ones, those of crashed workers and,
+    with late acknowledgement, those that run. Null if the queue has no such tasks, or does not count them."""
+    totals: WorkTotals | None = None
+    """Null in older releases."""
+    cpu: CpuUse | None = None
+    """Null if none of its machines is measured."""
+    pipe: str = ""
+    """The prefix of the pipe that defines it. Empty if the settings do, and with `--peer`."""
+    version: int = 0
+    """Twice the number of the push that last changed what it runs, or an odd number after an edit."""
+    restarts: int = 0
+    """How often `vacnet target restart` was ordered."""
 
     @property
     def is_held_in_space(self) -> bool:
@@ -212,6 +225,8 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     """How long jobs must wait before this factory takes them, or 0 if it is not in reserve."""
     may_be_away: bool = False
     """Whether its host is often off, so that its absence is no fault."""
+    is_blocked: bool = False
+    """Whether no target can use its free processors: they do not fit, or cannot run on this host for now."""
 
     @property
     def is_away(self) -> bool:
@@ -261,7 +276,7 @@ class ProcessorCounts(msgspec.Struct, frozen=True, kw_only=True):
     in_use: int
     """Processors of running and starting machines."""
     idle: int
-    """Free processors on hosts that may start machines."""
+    """Free processors that a target could use."""
     drained: int
     """Free processors on hosts that are draining or stopped, or start no machines for another reason."""
     silent: int

@@ -28,12 +28,15 @@ from vacnet.console.targets import (
     arranged,
     bar_scale,
     by_share,
+    efficiency,
+    pipe_facts,
     target_legend,
     target_row,
     why_no_targets,
 )
 from vacnet.problems import Problem
 
+MEASURED_PART_MIN = 0.9
 HOST_COLUMNS = (
     Column(key="name", title="  host"),
     Column(key="processors", title="in use", right=True),
@@ -63,6 +66,7 @@ def space_view(
             model.NEW_LINE,
             *usage(state),
             machines_running(state),
+            *((model.NEW_LINE, *pipes) if (pipes := pipe_facts(targets)) else ()),
             *((model.NEW_LINE, *jobs) if (jobs := job_facts(targets)) else ()),
         ),
         warnings=(
@@ -118,7 +122,20 @@ def usage(state: SpaceState, *, brief: bool = False) -> list[Cell]:
         Cell((Span(str(count), Tone.STRONG), Span(f" {what}")))
         for what, count in unused(counts, state.factories)
     )
-    return [Cell((used, Span(" in use" if brief else f" of {counts.total} processors in use"))), *rest]
+    reserved = Cell((used, Span(" in use" if brief else f" of {counts.total} processors in use")))
+    return [reserved, *_cpu_used(state, counts), *rest]
+
+
+def _cpu_used(state: SpaceState, counts: ProcessorCounts) -> list[Cell]:
+    """Return the part of all processors that really works. Machines that have just started are unmeasured."""
+    if not (measured := [one.cpu for one in state.targets if one.cpu]):
+        return []
+    used = sum(one.efficiency * one.processors for one in measured)
+    is_partial = sum(one.processors for one in measured) < MEASURED_PART_MIN * counts.in_use
+    text = efficiency(used / max(1, counts.total))
+    if is_partial and text.startswith("<"):
+        return []
+    return [Cell((Span(text + "+" * is_partial, Tone.STRONG), Span(" CPU")))]
 
 
 def machines_running(state: SpaceState) -> Cell:

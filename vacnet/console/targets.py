@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 
 import msgspec
@@ -12,6 +12,7 @@ from vacnet.api.past_share import PLAIN_SHARES
 from vacnet.api.processors import of_whole_space
 from vacnet.api.rules import NO_JOB_KNOWN, Rule
 from vacnet.api.space import TargetState, Unscheduled
+from vacnet.api.work import LOW_CPU_SECONDS
 from vacnet.console import jobs, model
 from vacnet.console.bars import IN_USE, NO_INKS, Inks, target_bar
 from vacnet.console.host_names import common_domain, short_name
@@ -56,10 +57,11 @@ WAITING = Column(key="waiting", title="jobs waiting", short="waiting", drop=1)
 SHARE = Column(key="share", title="share", right=True)
 NOW = Column(key="now", title="now")
 PAST = Column(key="past", title="had/promised", right=True, drop=2)
+CPU = Column(key="cpu", title="cpu", right=True, drop=2)
 TARGET_COLUMNS = (
-    *(NAME, HAS, DUE),
+    *(NAME, HAS, DUE, CPU),
     Column(key="bar", width=8, width_max=24, drop=2),
-    *(PAST, jobs.DONE, jobs.FAILED, WAITING, jobs.OLDEST),
+    *(PAST, jobs.DONE, jobs.FAILED, jobs.UNACKED, WAITING, jobs.OLDEST),
     Column(key="outcomes", title="outcomes", keep_end=True, width=9, width_max=OUTCOMES_SHOWN, drop=3),
     NOW,
 )
@@ -69,7 +71,7 @@ HERE = Column(key="here", title="here", drop=5, below=True, named_below=True, wi
 TARGET_LIST_COLUMNS = (
     NAME,
     Column(key="model", title="model", drop=3),
-    *(SHARE, HAS, DUE, PAST, jobs.DONE, jobs.FAILED, WAITING, jobs.OLDEST, NOW),
+    *(SHARE, HAS, DUE, CPU, PAST, jobs.DONE, jobs.FAILED, jobs.UNACKED, WAITING, jobs.OLDEST, NOW),
     Column(key="last", title="last outcome", drop=8),
     *(DETAIL, HERE),
 )
@@ -88,12 +90,13 @@ NO_PIPE = "No targets, because pipes are unavailable (see above)."
 NO_GOOD_TARGET = "No usable targets (see the errors above)."
 
 
-def arranged(columns: tuple[Column, ...], targets: Iterable[TargetState]) -> tuple[Column, ...]:
+def arranged(columns: tuple[Column, ...], targets: Sequence[TargetState]) -> tuple[Column, ...]:
     """Return the columns for these targets: if there are figures of jobs, shares give way to them."""
     if not any(one.jobs for one in targets):
         return columns
     changed = {
         **{one.key: msgspec.structs.replace(one, drop=2) for one in (SHARE, DUE)},
+        jobs.DONE.key: jobs.done_column(targets),
         WAITING.key: msgspec.structs.replace(WAITING, title=WAITING.short, right=True),
     }
     return tuple(changed.get(one.key, one) for one in columns)
@@ -124,6 +127,7 @@ def target_row(target: TargetState, scale: int, late_seconds: float, inks: Inks)
         "processors": cell(target.processors),
         "due": cell(model.UNKNOWN if target.due is None else target.due, Tone.FAINT),
         "bar": Cell(bar=target_bar(target.processors, target.due or 0, scale, ink or IN_USE)),
+        "cpu": cpu_cell(target),
         "past": past(target),
         "waiting": waiting(target),
         "outcomes": strip(target),
@@ -155,6 +159,39 @@ def _numbers(target: TargetState) -> dict[str, Cell]:
         "proofs": cell(target.proofs),
         "noworks": cell(target.noworks),
     }
+
+
+def uses_no_cpu(target: TargetState) -> bool:
+    """Return whether its pilots have held processors for an hour, and used almost none."""
+    return target.cpu is not None and target.cpu.low_seconds >= LOW_CPU_SECONDS
+
+
+def cpu_cell(target: TargetState) -> Cell:
+    if target.cpu is None:
+        return EMPTY
+    return cell(efficiency(target.cpu.efficiency), Tone.BAD if uses_no_cpu(target) else Tone.PLAIN)
+
+
+def efficiency(part: float) -> str:
+    return "<1%" if round(100 * part) < 1 else model.percent(part)
+
+
+def pipe_facts(targets: Sequence[TargetState]) -> list[Cell]:
+    """Return the totals of each pipe, the largest first; nothing if there is none."""
+    pipes: dict[str, list[TargetState]] = {}
+    for target in targets:
+        if target.pipe:
+            pipes.setdefault(target.pipe, []).append(target)
+    facts: list[Cell] = []
+    for name, own in sorted(pipes.items(), key=lambda pipe: (-sum(one.share for one in pipe[1]), pipe[0])):
+        text = f" has {sum(one.processors for one in own)}, due {sum(one.due or 0 for one in own)}"
+        if measured := [one.cpu for one in own if one.cpu]:
+            used = sum(one.efficiency * one.processors for one in measured)
+            text += f", cpu {efficiency(used / sum(one.processors for one in measured))}"
+        facts.append(
+            Cell((Span("" if facts else "Pipes: "), Span(model.clean(name), Tone.STRONG), Span(text)))
+        )
+    return facts
 
 
 def past(target: TargetState) -> Cell:
@@ -215,7 +252,7 @@ def now_cell(target: TargetState) -> Cell:
         return cell(why, Tone.BAD)
     if why:
         return Cell((Span(why, Tone.STRONG if why == NO_WORK else Tone.BAD), Span(_next_try(target))))
-    if lack := _lack(target):
+    if lack := _low_cpu(target) or _lack(target):
         return lack
     text = _state_in_words(target)
     if target.spare and target.state in {WindowState.OPEN, WindowState.EMPTY}:
@@ -226,6 +263,12 @@ def now_cell(target: TargetState) -> Cell:
     if target.rollout and target.rollout.outdated:
         text = f"{text}, {target.rollout.outdated} outdated"
     return cell(f"{text}, held here" if target.held_here else text)
+
+
+def _low_cpu(target: TargetState) -> Cell | None:
+    if target.cpu is None or not uses_no_cpu(target):
+        return None
+    return cell(f"almost no CPU for {duration(target.cpu.low_seconds)}", Tone.BAD)
 
 
 def _next_try(target: TargetState) -> str:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from vacnet.api.answers import Flaw
 from vacnet.api.conditions import Topic
+from vacnet.api.space import TargetState
 from vacnet.config.engines import Model
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.model import Target
@@ -50,6 +51,15 @@ class TargetCatalog:
     def current(self, target: Target) -> Target:
         """Return the current definition of a target, or `target` itself if it is no longer offered."""
         return next((one for one in self.all() if one.name == target.name), target)
+
+    def with_pipes(self, targets: Iterable[TargetState]) -> tuple[TargetState, ...]:
+        """Return targets with the prefix of the pipe that defines each."""
+        own = {one.name for one in self._settings().targets}
+        pipes = self._pipes.pipes.items()
+        prefixes = {one.name: prefix for prefix, pipe in pipes for one in pipe.targets if one.name not in own}
+        return tuple(
+            replace(one, pipe=prefixes[one.name]) if one.name in prefixes else one for one in targets
+        )
 
     def models(self) -> set[Model]:
         """Return the machine models of all offered targets."""

@@ -60,7 +60,8 @@ def compare_target_rows(before: TargetRow | None, after: TargetRow, owner: str, 
     old, new = (codec.target_to_wire(row, 1, now) for row in (before, after))
     if _is_same(old, new):
         return ChangeSize.NONE
-    minor = replace(old, jobs=new.jobs, window=new.window if after.window.opener != owner else old.window)
+    window = new.window if after.window.opener != owner else old.window
+    minor = replace(old, jobs=new.jobs, work=new.work, window=window)
     if old.workers and new.workers:
         minor = replace(minor, workers=replace(old.workers, jobs_running=new.workers.jobs_running))
     if old.rollout and new.rollout and _has_worked(before) == _has_worked(after):

@@ -41,9 +41,10 @@ from vacnet.gossip.wire_rows import (
     WireTarget,
     WireUse,
     WireWindow,
+    WireWork,
     WireWorkers,
 )
-from vacnet.gossip.worker_rows import Jobs, Lost, Replaced, Workers
+from vacnet.gossip.worker_rows import Jobs, Lost, Replaced, Work, Workers
 
 MIB = 1 << 20
 ASKS_LAST, DOUBTED, MOVED, RUNS_VERSION, WANTS_TRIAL = 1, 2, 4, 8, 16
@@ -166,7 +167,16 @@ def _lost_to_wire(lost: Lost) -> WireLost:
 def _jobs_to_wire(jobs: Jobs) -> WireJobs:
     numbers = jobs.done_per_minute, jobs.failed_per_minute, jobs.failed_per_hour, jobs.oldest_seconds
     done, failed, failed_per_hour, oldest = (None if one is None else clamp(one) for one in numbers)
-    return WireJobs(done, failed, failed_per_hour, jobs.is_whole_queue, oldest)
+    succeeded = None if jobs.succeeded_per_minute is None else clamp(jobs.succeeded_per_minute)
+    return WireJobs(done, failed, failed_per_hour, jobs.is_whole_queue, oldest, succeeded, jobs.is_estimated)
+
+
+def _work_to_wire(work: Work) -> WireWork:
+    """A count that overflows begins again, as after a restart."""
+    counts = work.succeeded, work.failed, work.estimated, work.unjudged, work.misses, work.empty_seconds
+    succeeded, failed, estimated, unjudged, misses, empty = (one & constants.U32_MAX for one in counts)
+    cpu_percent = None if work.cpu_percent is None else clamp(work.cpu_percent, constants.CODE_MAX)
+    return WireWork(succeeded, failed, estimated, unjudged, misses, empty, work.is_whole_queue, cpu_percent)
 
 
 def _replaced_to_wire(replaced: Replaced) -> WireReplaced:
@@ -230,6 +240,7 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         settings_version=clamp(row.version) or None,
         pilots=_pilots_to_wire(row),
         lost=None if row.lost is None else _lost_to_wire(row.lost),
+        work=None if row.work is None else _work_to_wire(row.work),
     )
     return _add_queue_to_wire(wire, row, now)
 
@@ -309,6 +320,7 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         machines_waiting=pilots.machines_waiting,
         proven_earlier=pilots.proven_earlier,
         lost=None if wire.lost is None else Lost(**asdict(wire.lost)),
+        work=None if wire.work is None else Work(**asdict(wire.work)),
     )
     return _add_queue_to_row(row, wire, now)
 

@@ -248,7 +248,7 @@ def _fitted(origin: Origin) -> Origin:
         return origin
     row = msgspec.structs.replace(origin.rows[0], use=None, running=None, rollout=None, workers=None)
     row = msgspec.structs.replace(row, jobs=None, replaced=None, replaced_age=None, settings_version=None)
-    row = msgspec.structs.replace(row, pilots=None, lost=None)
+    row = msgspec.structs.replace(row, pilots=None, lost=None, work=None)
     return msgspec.structs.replace(origin, rows=[row])
 
 

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from vacnet.gossip.evidence_rows import Concern, Evidence
 from vacnet.gossip.messages import Address
-from vacnet.gossip.worker_rows import Jobs, Lost, Replaced, Workers
+from vacnet.gossip.worker_rows import Jobs, Lost, Replaced, Work, Workers
 
 TICKETS = 64
 """Tickets in a window, one for each bit of a word. After them, the target is open."""
@@ -167,6 +167,8 @@ class Flags(enum.IntFlag):
     """An admin has removed it. This is the only row that another factory writes."""
     MAY_BE_AWAY = 256
     """Its host is often off, so its absence is no fault."""
+    BLOCKED = 512
+    """No target can use its free processors, although it has no veto."""
 
 
 class RowCondition(msgspec.Struct, frozen=True):
@@ -425,6 +427,8 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The part of `proven_running` that was started in earlier windows."""
     lost: Lost | None = None
     """None if there are none."""
+    work: Work | None = None
+    """None if there is nothing to tell, or the factory's release does not say."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):

@@ -142,6 +142,21 @@ class WireJobs(Struct, array_like=True, frozen=True, gc=False):
     failed_per_hour: U32 | None
     is_whole_queue: bool
     oldest_seconds: U32 | None
+    succeeded_per_minute: U32 | None = None
+    is_estimated: bool = False
+
+
+class WireWork(Struct, array_like=True, frozen=True, gc=False):
+    """`Work` on the wire."""
+
+    succeeded: U32
+    failed: U32
+    estimated: U32
+    unjudged: U32
+    misses: U32
+    empty_seconds: U32
+    is_whole_queue: bool
+    cpu_percent: U16 | None
 
 
 class WireReplaced(Struct, array_like=True, frozen=True, gc=False):
@@ -222,6 +237,7 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     settings_version: U32 | None = None
     pilots: WirePilots | None = None
     lost: WireLost | None = None
+    work: WireWork | None = None
 
 
 class WireCondition(Struct, array_like=True, frozen=True):

@@ -1,4 +1,4 @@
-"""The parts of a target's row that are about its long-running workers and their jobs."""
+"""The parts of a target's row that are about its long-running workers, its jobs and its CPU time."""
 
 from __future__ import annotations
 
@@ -38,6 +38,9 @@ class Jobs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Whether the broker has counted those for all workers. Otherwise they are of this host's."""
     oldest_seconds: int | None = None
     """For how long the oldest job had waited at this row's answer of the queue."""
+    succeeded_per_minute: int | None = None
+    """None also if it is the difference of the first two, as it is without retries."""
+    is_estimated: bool = False
 
 
 class Replaced(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -51,3 +54,28 @@ class Replaced(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Whether a worker that this host has created since then has shown that it lacks that fault."""
     successor_is_faulty: bool = False
     """Whether one that it has created since any recent replacement has soon turned faulty."""
+
+
+class Work(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """What a host's machines have done. The counts begin when its factory starts, so only differences matter.
+
+    A change waits for the next heartbeat.
+    """
+
+    succeeded: int = 0
+    failed: int = 0
+    estimated: int = 0
+    """The part of those jobs whose result was estimated from the results of others."""
+    unjudged: int = 0
+    """Further jobs that have ended, with an unknown result."""
+    misses: int = 0
+    """How often jobs may have gone uncounted."""
+    empty_seconds: int = 0
+    """The life of the machines that found no work, times their processors."""
+    is_whole_queue: bool = False
+    """Whether the jobs are the broker's own counts for all workers, at this row's answer of the queue."""
+    cpu_percent: int | None = None
+    """How much of their processors the machines have used lately; None if that is not measured."""
+
+
+NO_WORK = Work()

@@ -20,6 +20,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import chain
 from pathlib import Path
 
+from vacnet.agent.workers.news import Results
 from vacnet.config.model import Proof, Target
 from vacnet.disk import UNFINISHED, write_atomically
 from vacnet.machines import selinux
@@ -281,6 +282,9 @@ def features(spec: Spec, host: HostIdentity) -> dict[str, dict[str, str]]:
 
 SHUTDOWN_MESSAGE = "shutdown_message"
 JOB_STARTED = "job_started"
+JOB_COUNTS = "job_counts"
+COUNTS_BYTES_MAX = 64
+_COUNTS = re.compile(rb"\s*([0-9]{1,9})\s+([0-9]{1,9})\s*")
 
 
 def read_small(directory: Path, name: str, bytes_max: int) -> bytes | None:
@@ -311,6 +315,14 @@ def read_message(joboutputs: Path) -> bytes | None:
     """Read the beginning of `shutdown_message`; empty if it is unreadable, None if it does not exist."""
     message = read_small(joboutputs, SHUTDOWN_MESSAGE, MESSAGE_BYTES_MAX)
     return b"" if message is None and os.path.lexists(joboutputs / SHUTDOWN_MESSAGE) else message
+
+
+def read_job_counts(spec: Spec) -> Results | None:
+    """Return the jobs that a machine says have succeeded and failed. Long-running workers have reports."""
+    if spec.target.is_long_running:
+        return None
+    found = _COUNTS.fullmatch(read_small(spec.directory / JOBOUTPUTS, JOB_COUNTS, COUNTS_BYTES_MAX) or b"")
+    return Results(int(found[1]), int(found[2])) if found else None
 
 
 def is_silent(directory: Path, target: Target) -> bool:

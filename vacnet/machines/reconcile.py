@@ -21,11 +21,12 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent import cpu_use
-from vacnet.agent.events import GpusFound, MachinesMeasured, Notify
+from vacnet.agent.events import GpusFound, MachinesMeasured, MachinesRead, Notify, Reading
 from vacnet.agent.starts import OPEN_TICKET
 from vacnet.config.engines import Model
 from vacnet.config.model import Target
 from vacnet.machines import directory
+from vacnet.machines.directory import read_job_counts
 from vacnet.machines.driver import Driver, MachineStatus, Usage
 from vacnet.machines.lifecycle import Event, State
 from vacnet.machines.machine import Machine, MachineContext, MachineEvent
@@ -173,11 +174,15 @@ class Reconciler:
         usages = await self.driver.measure([machine.spec.id for machine in machines])
         now = self._context.clock.boottime()
         cpu_seconds = {}
+        readings = {}
         for machine in machines:
             usage = usages.get(machine.spec.id, Usage())
             machine.meter.sample(usage, now)
             if usage.cpu_seconds is not None and machine.needs_evidence:
                 cpu_seconds[machine.spec.uuid] = machine.meter.cpu_seconds
+            used = None if usage.cpu_seconds is None else machine.meter.cpu_seconds
+            readings[machine.spec.uuid] = Reading(used, read_job_counts(machine.spec))
+        self._context.send_to_agent(MachinesRead(readings))
         if cpu_seconds:
             self._context.send_to_agent(MachinesMeasured(cpu_seconds))
 

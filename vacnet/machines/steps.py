@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from vacnet.agent.events import MachineAdopted, MachineEnded, MachineNotMade, MachineProved, MachineStarted
 from vacnet.disk import write_atomically
 from vacnet.machines import directory
+from vacnet.machines.directory import read_job_counts
 from vacnet.machines.driver import (
     DOWNLOADING,
     PULLING,
@@ -334,8 +335,9 @@ class Steps:
         self.context.note_kills(machine)
         has_epilog = self.context.has_epilog(machine.spec)
         cpu_seconds = machine.meter.cpu_seconds if machine.meter.is_measured else None
+        jobs = read_job_counts(machine.spec)
         self.context.send_to_agent(
-            MachineEnded(machine.spec.uuid, outcome, machine.lived_seconds, has_epilog, cpu_seconds)
+            MachineEnded(machine.spec.uuid, outcome, machine.lived_seconds, has_epilog, cpu_seconds, jobs)
         )
 
     async def tell_not_made(self) -> None:

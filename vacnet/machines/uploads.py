@@ -22,7 +22,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from vacnet.disk import sync
-from vacnet.machines.directory import JOB_STARTED, SHUTDOWN_MESSAGE
+from vacnet.machines.directory import JOB_COUNTS, JOB_STARTED, SHUTDOWN_MESSAGE
 from vacnet.machines.spec import EXIT, JOBOUTPUTS, REPORTS, Spec
 from vacnet.problems import ProblemError
 from vacnet.quantities import size
@@ -76,7 +76,7 @@ class Outputs:
         """Remove incomplete files that were left when the factory was killed; `reports`: accept `REPORTS`."""
         self.home = spec.directory
         self._reports = REPORTS if reports else {}
-        self._status_files = {SHUTDOWN_MESSAGE, JOB_STARTED, spec.target.heartbeat_file}
+        self._status_files = {SHUTDOWN_MESSAGE, JOB_STARTED, JOB_COUNTS, spec.target.heartbeat_file}
         self._status_files |= {name for name, file in self._reports.items() if file == EXIT}
         self._lock = threading.Lock()
         self._in_progress = 0

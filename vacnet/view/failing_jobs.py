@@ -11,7 +11,7 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.workers.throughput import MINUTE
 from vacnet.api.conditions import FAILED_JOBS_MIN, FAILED_JOBS_SHOWN_SECONDS, TargetProblem
-from vacnet.view.workers import published_rates
+from vacnet.view.figures import published_rates
 
 
 class _Streak(msgspec.Struct):
@@ -33,7 +33,7 @@ class _Streak(msgspec.Struct):
 
 
 class FailingJobs:
-    """Follows the jobs that this host counts: those of its own workers, or of a queue that it polls."""
+    """Follows the jobs that this host counts: those of its own machines, or of a queue that it polls."""
 
     def __init__(self) -> None:
         self._streaks: dict[str, _Streak] = {}
@@ -43,18 +43,19 @@ class FailingJobs:
         self._streaks = {name: self._follow(one, now) for name, one in targets if one.offered}
         for name, streak in self._streaks.items():
             if streak.failures >= FAILED_JOBS_MIN and now >= streak.first_at + MINUTE:
-                is_own = agent.scheduler.targets[name].watch.of_workers.failed_total is not None
-                where = " on this host" if is_own else ""
+                where = (
+                    " on this host"
+                    if agent.scheduler.targets[name].watch.of_queue.failed_total is None
+                    else ""
+                )
                 text = f"the last {FAILED_JOBS_MIN} or more jobs of {name}{where} have all failed"
                 remedy = f"find the cause with `vacnet logs {name} --space`"
                 yield TargetProblem("jobs.failing", text, remedy, target=name)
 
     def _follow(self, target: ScheduledTarget, now: float) -> _Streak:
-        counts = [
-            one for one in (target.watch.of_workers, target.watch.of_queue) if one.failed_total is not None
-        ]
+        counts = target.watch.of_workers, target.watch.of_queue, target.work.of_machines
         failed = sum(one.failed_total or 0 for one in counts)
-        succeeded = sum(one.done_total or 0 for one in counts) - failed
+        succeeded = sum(one.succeeded_total for one in counts)
         fresh = _Streak(target.definition.revision, succeeded, failed)
         streak = self._streaks.get(target.name, fresh)
         streak.count(failed, now)
@@ -69,5 +70,4 @@ class FailingJobs:
 
 def _succeeds_elsewhere(target: ScheduledTarget, now: float) -> bool:
     """After an outage, this host may have no worker left that could succeed."""
-    rates = published_rates(target, now)
-    return (rates.done_per_minute or 0) > (rates.failed_per_minute or 0)
+    return bool(published_rates(target, now).succeeded_per_minute)

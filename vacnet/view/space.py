@@ -25,6 +25,7 @@ from vacnet.agent.members import members_of
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
+from vacnet.agent.space_totals import SpaceTotals
 from vacnet.api.conditions import START_OR_REMOVE, Topic
 from vacnet.api.processors import count_processors
 from vacnet.api.shortage import Shortage
@@ -53,6 +54,7 @@ from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
 from vacnet.view.evidence import evidence_of
 from vacnet.view.failing import fails_everywhere
+from vacnet.view.figures import with_figures
 from vacnet.view.notices import differences, name_conflict
 from vacnet.view.past_shares import factor_for_due, past_share_of
 from vacnet.view.queues import as_observed, jobs_waiting, queue_of, waiting_seconds
@@ -63,18 +65,18 @@ from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announc
 from vacnet.view.shortage import Shortages, minimum_of
 from vacnet.view.target_words import explain_shortage, explain_taking_back, explain_window, nobody_can_probe
 from vacnet.view.vetoes import worst_problem
-from vacnet.view.workers import with_jobs
 
 TOO_OLD = "its vacnet is too old to report why; run `vacnet space` there"
 WHY_THERE = "run `vacnet space` there to see why"
 """For a factory of this release whose row was passed on by an older one, which leaves out the note."""
 NOT_BACK = f"it has not come back; {START_OR_REMOVE}"
+_BLOCKED = int(Flags.BLOCKED)
 _EXPLAINED_THERE = Flags.DRAINING | Flags.CONFLICT | Flags.VETO | Flags.SUSPECT | Flags.TROUBLE
 
 
 def view_of(agent: Agent, now: float) -> SpaceView:
     """Return the space as this factory sees it now."""
-    return ViewBuilder(agent.scheduler, agent.activity, now).view()
+    return ViewBuilder(agent.scheduler, agent.activity, agent.totals, now).view()
 
 
 def with_marks(machines: Iterable[MachineState], agent: Agent, now: float) -> list[MachineState]:
@@ -95,7 +97,7 @@ def _marked(shown: MachineState, machine: OwnMachine, target: ScheduledTarget, n
         worker_state=activity.state.value if activity.state else "",
         jobs_running=activity.running,
         jobs_done=report.done if report else None,
-        jobs_failed=report.failed if report else None,
+        jobs_failed=report.failed_for_good if report else None,
     )
 
 
@@ -104,6 +106,8 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
 
     scheduler: Scheduler
     activity: RecentActivity
+    totals: dict[str, SpaceTotals]
+    """By target. Each view brings them up to date."""
     now: float
 
     def view(self) -> SpaceView:
@@ -114,9 +118,16 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         counts = count_processors(factories)
         usable = counts.in_use + counts.idle
         targets = (one for _, one in sorted(self.scheduler.targets.items()))
+        for name in self.totals.keys() - self.scheduler.targets.keys():
+            del self.totals[name]
+        for name in self.scheduler.targets.keys() - self.totals.keys():
+            self.totals[name] = SpaceTotals()
         return SpaceView(
             factories=factories,
-            targets=tuple(with_jobs(self._target(one, usable), one, self.now) for one in targets),
+            targets=tuple(
+                with_figures(self._target(one, usable), one, self.totals[one.name], self.now)
+                for one in targets
+            ),
             processors=counts,
             starts_last_minute=self.activity.starts_last_minute(self.now),
             rule_version=self._announced.lowest,
@@ -173,6 +184,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             },
             overflow_after_seconds=row.overflow_after_seconds,
             may_be_away=member.may_be_away,
+            is_blocked=int(row.flags) & _BLOCKED > 0,
         )
 
     def _note(self, member: Member, *, differ: bool) -> str:
@@ -269,6 +281,8 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             minimum=minimum_of(target),
             shortage=shortage,
             probe_in=self._shortages.probe_in(target),
+            version=max(target.space.totals.maxima.version, target.row.version if target.row else 0),
+            restarts=target.local.restarts,
         )
 
     @cached_property
@@ -419,6 +433,7 @@ class ObserverView(msgspec.Struct):
     observer: Observer
     space: str
     activity: RecentActivity = msgspec.field(default_factory=RecentActivity)
+    totals: dict[str, SpaceTotals] = msgspec.field(default_factory=dict)
 
     def take_events(self, now: float) -> None:
         """Process the events that the observer has received since the last call."""
@@ -449,7 +464,7 @@ class ObserverView(msgspec.Struct):
             target.space.totals = TargetTotals(window.identity, reports)
             target.space.status = as_observed(status, reports, scheduler.members(now).rules)
         scheduler.memory.review(scheduler.members(now), scheduler.members(now).capacity(), now)
-        view = ViewBuilder(scheduler, self.activity, now).view()
+        view = ViewBuilder(scheduler, self.activity, self.totals, now).view()
         factories = tuple(factory for factory in view.factories if not factory.itself)
         targets = tuple(
             replace(target, model="", origin="", here="", here_rule="") for target in view.targets

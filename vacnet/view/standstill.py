@@ -26,10 +26,10 @@ from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
 from vacnet.problems import Problem
 from vacnet.quantities import duration_in_words
+from vacnet.view.figures import published_rates
 from vacnet.view.long_running import long_running_of
 from vacnet.view.shortage import Shortages
 from vacnet.view.waiting import job_started_at, may_fit
-from vacnet.view.workers import published_rates
 
 SAY_THE_SAME = (Topic.UNTAKEN, Topic.WAITING, Topic.STARVED)
 """Conditions that also say that a target's jobs do not start, and name the cause."""

@@ -1,20 +1,14 @@
-"""What workers do: the rates of a target's jobs, and warnings of workers that are stuck or unhealthy."""
+"""Warnings of workers that are stuck or unhealthy."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
-
-from msgspec.structs import replace
+from collections.abc import Iterator, Mapping
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.conditions import ENDING_SECONDS, REPLACED_SHOWN_SECONDS, TargetProblem
-from vacnet.api.space import TargetState
-from vacnet.api.workers import JobRates, WorkerState
-from vacnet.decide.target_status import TargetReport, TargetStatus
-from vacnet.gossip.rows import TargetRow
-from vacnet.gossip.worker_rows import Jobs
+from vacnet.api.workers import WorkerState
 from vacnet.quantities import plural
 
 _WARNINGS: Mapping[WorkerState, tuple[str, str, str]] = {
@@ -51,67 +45,6 @@ _WARNINGS: Mapping[WorkerState, tuple[str, str, str]] = {
         ),
     ),
 }
-
-
-def with_jobs(shown: TargetState, target: ScheduledTarget, now: float) -> TargetState:
-    """Add what is known about a target's jobs. Finding that nothing is known is cheap."""
-    status = target.status
-    rows = (one.row for one in target.space.totals.reports.values())
-    if status.workers_reporting:
-        unreported = status.workers - status.workers_reporting + status.machines_silent
-        shown = replace(shown, jobs_running=status.jobs_running, workers_unreported=unreported)
-    if target.definition.has_count and any(row and row.jobs for row in (target.row, *rows)):
-        rates = published_rates(target, now)
-        shown = replace(shown, jobs=None if rates == JobRates() else rates)
-    return shown
-
-
-def published_rates(target: ScheduledTarget, now: float) -> JobRates:
-    """Return the rates of one of this factory's targets."""
-    own = (
-        [TargetReport(target.claim.factory, live=True, keeps_tickets=True, row=target.row)]
-        if target.row
-        else []
-    )
-    return rates_of(target.status, [*own, *target.space.others()], now)
-
-
-def rates_of(status: TargetStatus, reports: Collection[TargetReport], now: float) -> JobRates:
-    """Add up the rows of all factories."""
-    live = [one.row for one in reports if one.live]
-    answered = (row for row in live if row.jobs and row.waiting_at is not None)
-    newest = max(answered, key=lambda row: row.waiting_at or 0.0, default=None)
-    oldest = None
-    if newest and newest.jobs and newest.jobs.oldest_seconds is not None and status.demand.waiting:
-        oldest = newest.jobs.oldest_seconds + max(0.0, now - (newest.waiting_at or now))
-    counted = [row.jobs for row in live if row.jobs and row.jobs.done_per_minute is not None]
-    if whole := [one for one in counted if one.is_whole_queue]:
-        return _rates([max(whole, key=lambda one: one.done_per_minute or 0)], oldest, is_partial=False)
-    is_partial = status.machines_silent > 0 or any(map(_misses_workers, live))
-    return _rates(counted, oldest, is_partial=is_partial and bool(counted))
-
-
-def _misses_workers(row: TargetRow) -> bool:
-    """Return whether a host has workers that have started up, and whose jobs it does not count."""
-    if not (row.workers and row.jobs and row.jobs.done_per_minute is not None):
-        return row.jobs_unproven > 0 and row.proven_running > 0
-    young = row.machines_running + row.machines_starting - row.proven_running
-    return row.workers.reporting < row.workers.count - young
-
-
-def _rates(counted: Collection[Jobs], oldest_seconds: float | None, *, is_partial: bool) -> JobRates:
-    return JobRates(
-        done_per_minute=_total([one.done_per_minute for one in counted]),
-        failed_per_minute=_total([one.failed_per_minute for one in counted]),
-        failed_per_hour=_total([one.failed_per_hour for one in counted]),
-        is_partial=is_partial,
-        oldest_seconds=oldest_seconds,
-    )
-
-
-def _total(numbers: list[int | None]) -> int | None:
-    known = [one for one in numbers if one is not None]
-    return sum(known) if known else None
 
 
 def faulty_workers(agent: Agent, names: Mapping[str, str], now: float) -> Iterator[TargetProblem]:

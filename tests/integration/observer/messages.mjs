@@ -111,6 +111,7 @@ const workers = shape([["count", u16], ["processors", u32], ...reported.map((nam
 const jobs = shape([
   ["done_per_minute", orNil(u32)], ["failed_per_minute", orNil(u32)], ["failed_per_hour", orNil(u32)],
   ["is_whole_queue", flag], ["oldest_seconds", orNil(u32)],
+  ["succeeded_per_minute", orNil(u32), null], ["is_estimated", flag, false],
 ]);
 
 const replaced = shape([
@@ -120,6 +121,11 @@ const replaced = shape([
 const pilots = shape([["empty_life", u32], ["empty_cpu", u32], ["machines_waiting", u16], ["proven_earlier", u16]]);
 
 const lost = shape([["machines", u16], ["processors", u32]]);
+
+const work = shape([
+  ["succeeded", u32], ["failed", u32], ["estimated", u32], ["unjudged", u32], ["misses", u32],
+  ["empty_seconds", u32], ["is_whole_queue", flag], ["cpu_percent", orNil(u16)],
+]);
 
 const hold = shape([
   ["number", u32], ["author", shown(0, 253)], ["age", u32], ["held", flag], ["reason", shown(0, 64)],
@@ -143,7 +149,7 @@ const targetRow = shape([
   ["use", orNil(use), null], ["running", orNil(whole(0, 65535)), null], ["rollout", orNil(rollout), null],
   ["workers", orNil(workers), null], ["jobs", orNil(jobs), null], ["replaced", orNil(replaced), null],
   ["replaced_age", orNil(u32), null], ["settings_version", orNil(u32), null], ["pilots", orNil(pilots), null],
-  ["lost", orNil(lost), null],
+  ["lost", orNil(lost), null], ["work", orNil(work), null],
 ]);
 
 const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);

@@ -45,7 +45,7 @@ def followed(net):
 
 
 def view(net):
-    return ViewBuilder(scheduler_of(net), RecentActivity(), net.now).view()
+    return ViewBuilder(scheduler_of(net), RecentActivity(), {}, net.now).view()
 
 
 def test_one_factory_that_was_not_updated_holds_the_space_to_its_version_until_it_is(net):

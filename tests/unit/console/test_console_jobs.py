@@ -13,7 +13,7 @@ from tests.unit.console.dashboard.sources import FakeSource
 from tests.unit.console.test_console_queues import observed, targets
 from tools.pages.sites import OVERLOADED, SILENT, Site, SiteSource
 from vacnet.api.workers import JobRates
-from vacnet.console.jobs import job_cells, job_facts
+from vacnet.console.jobs import done_column, job_cells, job_facts
 from vacnet.console.machine_details import details_view
 from vacnet.console.machines import machines_view
 from vacnet.console.space import space_view
@@ -52,10 +52,50 @@ def test_texts_of_another_factory_cannot_control_the_terminal():
 
 def test_an_unknown_number_is_not_shown_as_zero():
     def texts(**rates):
-        return [one.text for one in job_cells(replace(TARGETS[0], jobs=JobRates(**rates))).values()]
+        cells = job_cells(replace(TARGETS[0], jobs=JobRates(**rates)))
+        return [cells[key].text for key in ("done", "failed", "oldest")]
 
     assert texts(done_per_minute=0) == ["0", "", ""]
-    assert texts(done_per_minute=3, failed_per_hour=0, is_partial=True) == ["3+", "", ""]
+    assert texts(done_per_minute=3, failed_per_hour=0, is_partial=True) == ["3+?", "", ""]
+    assert texts(succeeded_per_hour=0, failed_per_hour=0, is_hour_partial=True) == ["", "", ""]
+
+
+@pytest.mark.parametrize(
+    ("rates", "title", "text", "line"),
+    [
+        (
+            JobRates(done_per_minute=59, failed_per_minute=59, failed_per_hour=64),
+            "done/min",
+            "0",
+            ["Jobs: 0 done/min", "64 failed/h"],
+        ),
+        (JobRates(done_per_minute=59), "ended/min", "59", ["Jobs: 59 ended/min"]),
+        (
+            JobRates(done_per_minute=59, succeeded_per_minute=50, failed_per_hour=9, is_estimated=True),
+            "done/min",
+            "~50",
+            ["Jobs: ~50 done/min", "~9 failed/h"],
+        ),
+        (
+            JobRates(succeeded_per_hour=36, failed_per_hour=4, is_hour_partial=True),
+            "done/h",
+            "36+",
+            ["Jobs: 36+ done/h", "4+ failed/h"],
+        ),
+    ],
+)
+def test_only_jobs_that_have_succeeded_are_called_done(rates, title, text, line):
+    target = replace(TARGETS[0], jobs=rates, jobs_running=None, waiting=None)
+    column = done_column([target])
+    assert column.title == title
+    assert job_cells(target)[column.key].text == text
+    assert sums(target) == line
+
+
+def test_tasks_that_workers_have_prefetched_are_shown():
+    target = replace(TARGETS[0], jobs=None, jobs_running=4, jobs_unacked=16, waiting=0)
+    assert job_cells(target)["unacked"].text == "16"
+    assert sums(target) == ["Jobs: 4 running", "16 unacked", "0 waiting"]
 
 
 def test_a_sum_says_that_it_lacks_a_target_whose_workers_do_not_report():
@@ -89,7 +129,7 @@ async def test_targets_that_do_not_fit_are_named_if_their_jobs_fail_or_wait():
 async def test_the_first_screen_has_no_column_that_no_target_fills():
     only_done = replace(BY_NAME["exports"], jobs=JobRates(done_per_minute=4))
     async with opened(many_hosts((only_done,)), overview=True) as shown:
-        assert [title in shown.text for title in ("done/min", "failed/h", "oldest")] == [True, False, False]
+        assert [title in shown.text for title in ("ended/min", "failed/h", "oldest")] == [True, False, False]
         assert "7 for 50m00s" in shown.text
 
 

@@ -41,12 +41,14 @@ def report_after(*readings):
 
 def test_a_program_that_two_addresses_show_counts_once_with_its_latest_report():
     both = [Program("m", "a", 0, 7), Program("m", "a", 1, 5, is_silent=True)]
-    assert report_after(both) == report_after(both[::-1]) == WorkerReport(uuid="m", running=0, done=7)
+    assert (
+        report_after(both) == report_after(both[::-1]) == WorkerReport(uuid="m", running=0, done=7, unheard=0)
+    )
 
 
 def test_a_silent_program_beside_a_living_one_keeps_only_its_finished_jobs():
     programs = [Program("m", "a", 1, 5, is_silent=True), Program("m", "b", 0, 2)]
-    assert report_after(programs) == WorkerReport(uuid="m", running=0, done=7)
+    assert report_after(programs) == WorkerReport(uuid="m", running=0, done=7, unheard=0)
 
 
 def test_a_report_says_how_many_programs_it_adds_up():
@@ -121,11 +123,28 @@ def test_an_event_counts_once_whichever_addresses_show_it(rounds, results):
     assert tally_of_events(*rounds).report(may_be_silent=False).results == results
 
 
-def test_the_events_of_one_rollout_do_not_count_in_the_next():
-    tally = tally_of_events((0, {"master": ONE_FAILED}), (20, {"master": ONE_FAILED}))
-    tally.forget_results()
-    tally.add_results({"master": Results(1, 0)}, 40)
-    assert tally.report(may_be_silent=False).results == Results(1, 0)
+@pytest.mark.parametrize(
+    ("is_new", "heard", "seconds", "unheard"),
+    [
+        pytest.param(True, Results(7, 1), 12, 2, id="two events are missing"),
+        pytest.param(True, Results(7, 1), 8, 0, id="they may still come"),
+        pytest.param(True, None, 12, 10, id="it sends no events"),
+        pytest.param(False, None, 12, 0, id="they are from before the factory started"),
+    ],
+)
+def test_a_job_is_unheard_if_its_event_is_ten_seconds_late(is_new, heard, seconds, unheard):
+    tally = Tally("m", is_new=is_new)
+    tally.update([Program("m", "a", 0, done=10)])
+    tally.add_results({}, 0)
+    tally.add_results({"master": heard}, seconds)
+    assert tally.report(may_be_silent=False).unheard == unheard
+
+
+def test_the_last_job_of_a_worker_that_sent_no_event_for_it_is_unheard():
+    tally = Tally("m")
+    tally.update([Program("m", "a", 1, done=10)])
+    tally.add_results({"master": Results(10, 0)}, 0)
+    assert tally.last_report().unheard == 1
 
 
 def test_the_last_numbers_of_a_program_are_stale_even_while_an_outage_excuses_its_silence():

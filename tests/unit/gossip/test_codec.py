@@ -28,7 +28,7 @@ from vacnet.gossip.rows import (
 )
 from vacnet.gossip.security import Reject, Rejected
 from vacnet.gossip.table import Table, TargetRows
-from vacnet.gossip.worker_rows import Jobs, Lost, Replaced, Workers
+from vacnet.gossip.worker_rows import Jobs, Lost, Replaced, Work, Workers
 
 NOW = 5000.0
 COUNTS = st.integers(0, 100_000)
@@ -77,6 +77,7 @@ ROWS = st.builds(
     replaced=st.none() | st.builds(Replaced, streak=st.integers(0, 127), successor_works=st.booleans()),
     replaced_at=TIMES,
     lost=st.none() | st.builds(Lost, st.integers(1, 65535), COUNTS),
+    work=st.none() | st.builds(Work, failed=COUNTS, cpu_percent=st.none() | st.integers(0, 65535)),
     version=COUNTS,
     runs_version=st.booleans(),
     wants_trial=st.booleans(),
@@ -164,7 +165,8 @@ LONGEST = TargetRow(
     rollout=Rollout(restarts=1 << 40, outdated=1 << 20, slots_outdated=1 << 20, has_run=True),
     workers=Workers(*[1 << 40] * 7), replaced=Replaced(streak=1 << 40), replaced_at=0.0,
     jobs=Jobs(done_per_minute=1 << 40, failed_per_minute=1 << 40, failed_per_hour=1 << 40,
-              oldest_seconds=1 << 40),
+              oldest_seconds=1 << 40, succeeded_per_minute=1 << 40),
+    work=Work(**dict.fromkeys(Work.__struct_fields__[:6], (1 << 32) - 1), cpu_percent=1 << 40),
     version=1 << 40, runs_version=True, wants_trial=True,
     empty_seconds=4e8, empty_cpu_seconds=4e8, machines_waiting=1 << 40, proven_earlier=1 << 40,
     lost=Lost(1 << 40, 1 << 40),
@@ -369,11 +371,11 @@ def test_the_longest_rows_of_the_longest_names_fit_into_datagrams():
 def test_a_row_without_use_is_sent_without_its_field():
     row = structs.replace(LONGEST, use=None, running=NOT_COUNTED, rollout=Rollout(), workers=None, version=0)
     row = structs.replace(row, empty_seconds=0, empty_cpu_seconds=0, machines_waiting=0, proven_earlier=0)
-    row = structs.replace(row, jobs=None, replaced=None, replaced_at=None, lost=None)
+    row = structs.replace(row, jobs=None, replaced=None, replaced_at=None, lost=None, work=None)
     wire = codec.target_to_wire(row, 1, NOW)
     message = messages.Announce(0, 1, 1, urgent=False, factory=None, rows=[wire])
     (sent,) = msgspec.msgpack.decode(messages.encode(message))[5]
-    assert len(sent) == len(wire.__struct_fields__) - 10
+    assert len(sent) == len(wire.__struct_fields__) - 11
     assert messages.decode(messages.Type.ANN, messages.encode(message)) == message
 
 

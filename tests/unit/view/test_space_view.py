@@ -57,7 +57,7 @@ def _view(table, now, *targets, facts=CALM, window=OPEN):
     for name, target in scheduler.targets.items():
         peers = members_of(table, now).reports(name)
         target.space.status = status_of(target.definition, window, peers, now)
-    return ViewBuilder(scheduler, RecentActivity(), now).view()
+    return ViewBuilder(scheduler, RecentActivity(), {}, now).view()
 
 
 @pytest.mark.parametrize(

@@ -26,8 +26,6 @@ AWAITED_SECONDS = 300.0
 """A rollout waits so long for jobs after the last outdated worker, or twice as long if some have failed."""
 WATCHED_SECONDS = 3600.0
 """A version is compared for so long, and for `RECORD_JOBS`. A warning outlasts its last failure as long."""
-REST_SECONDS = 300.0
-"""Results may be costly to read, so a record gets at most `RECORD_JOBS` of those between two such pauses."""
 
 
 class Succession(msgspec.Struct):
@@ -40,8 +38,6 @@ class Succession(msgspec.Struct):
     _records: dict[bytes, JobRecord] = msgspec.field(default_factory=dict)
     """Of those two revisions."""
     _counted: dict[str, Attempts] = msgspec.field(default_factory=dict)
-    _unrested_jobs: int = 0
-    _rests_until: float = -math.inf
     _comparison: _Comparison | None = None
 
     # --- versions ---------------------------------------------------------------------------------------
@@ -78,10 +74,6 @@ class Succession(msgspec.Struct):
             oldest = min(workers, key=lambda one: one.created_at)
             self._compare_with(oldest.definition.revision)
         new = self._count(workers)
-        self._unrested_jobs += new.ended
-        if self._unrested_jobs >= RECORD_JOBS:
-            self._unrested_jobs = 0
-            self._rests_until = now + REST_SECONDS
         if (comparison := self._comparison) is None:
             return
         comparison.began_at = min(comparison.began_at, now)
@@ -110,12 +102,6 @@ class Succession(msgspec.Struct):
             if worker.definition.revision == self._revision:
                 new += counted - last
         return new
-
-    def wants_results(self, now: float) -> bool:
-        """Return whether results are needed, even if no rollout is under way."""
-        comparison = self._comparison
-        is_in_doubt = comparison and is_measure(comparison.record) and not comparison.doubt.is_over
-        return bool(is_in_doubt) or now >= self._rests_until
 
     @property
     def own_record(self) -> Attempts:

@@ -13,6 +13,8 @@ class Results(msgspec.Struct, frozen=True):
 
     succeeded: int = 0
     failed: int = 0
+    retried: int = 0
+    """The part of `failed` that is known to be tried again."""
 
 
 class WorkerReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -25,7 +27,9 @@ class WorkerReport(msgspec.Struct, frozen=True, kw_only=True):
     """The attempts that have ended, failed ones too; None if it does not count them."""
     failed: int | None = None
     results: Results | None = None
-    """None while they are unknown. Some are only counted while they are needed, and then from zero."""
+    """None while they are unknown."""
+    unheard: int | None = None
+    """If results come as events of their own: the part of `done` whose event has not come."""
     is_silent: bool = False
     """Whether its regular reports have ceased. The numbers are then its last ones."""
     is_stale: bool = False
@@ -36,6 +40,13 @@ class WorkerReport(msgspec.Struct, frozen=True, kw_only=True):
     """Whether nothing can undo that. The agent fills this in."""
     programs: int = 1
     """How many programs the numbers add up."""
+
+    @property
+    def failed_for_good(self) -> int | None:
+        """The failed attempts, without those that are known to be tried again. None if they are unknown."""
+        if self.failed is None and self.results:
+            return self.results.failed - self.results.retried
+        return self.failed
 
 
 class WorkersReported(msgspec.Struct, frozen=True):

@@ -12,9 +12,9 @@ from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.asking import VALID_PERIODS
 from vacnet.agent.space_target import SpaceTarget
 from vacnet.agent.workers.activity import Waiting
-from vacnet.agent.workers.news import QueueCounters, WorkerReport, WorkersReported
+from vacnet.agent.workers.news import QueueCounters, Results, WorkerReport, WorkersReported
 from vacnet.agent.workers.replacements import Replacements
-from vacnet.agent.workers.throughput import Throughput
+from vacnet.agent.workers.throughput import Ended, Throughput
 from vacnet.config.libraries.recognise import is_silent_while_busy
 from vacnet.gossip.rows import TargetRow
 from vacnet.gossip.worker_rows import Jobs
@@ -39,9 +39,10 @@ class WorkerWatch(msgspec.Struct):
     """Whether a worker would leave if it were idle."""
     is_readable: bool = False
     """Whether the workers' reports could be read lately."""
+    counters: QueueCounters | None = None
+    """The broker's own, while this factory polls them."""
     _counted: dict[str, WorkerReport] = msgspec.field(default_factory=dict)
     _valid_until: float = math.inf
-    _counters: QueueCounters | None = None
     _answer_valid_until: float = math.inf
     _oldest_seconds: float | None = None
 
@@ -82,27 +83,28 @@ class WorkerWatch(msgspec.Struct):
             if uuid in adopted and (last is None or last.done is None):
                 last = report
             if report.done is not None:
-                self.of_workers.add(*_increase(last, report.done, report.failed), now)
+                self.of_workers.add(_ended_in(report).since(_ended_in(last)), now)
         kept = {one.uuid: self._counted[one.uuid] for one in machines if one.uuid in self._counted}
         self._counted = kept | reports
 
     def read_answer(self, answer: QueueAnswered, work_seconds: float, now: float) -> None:
         """Follow an answer that this factory got."""
-        last = self._counters
+        last = self.counters
         counters = answer.counters
-        self._counters = counters
+        self.counters = counters
         self._oldest_seconds = answer.oldest_seconds
         has_news = counters is not None or answer.oldest_seconds is not None
         self._answer_valid_until = now + VALID_PERIODS * work_seconds if has_news else math.inf
         if counters:
-            self.of_queue.add(*_increase(last or counters, counters.done, counters.failed), now)
+            before, after = (Ended.of_counters(one.done, one.failed) for one in (last or counters, counters))
+            self.of_queue.add(after.since(before), now)
         elif last:
             self.of_queue.lose_track()
 
     def expire(self, space: SpaceTarget, now: float) -> None:
         """Forget news that has ceased to come."""
         if now >= self._answer_valid_until:  # another factory polls now
-            self._counters = None
+            self.counters = None
             self._oldest_seconds = None
             self._answer_valid_until = math.inf
             self.of_queue.lose_track()
@@ -120,14 +122,17 @@ class WorkerWatch(msgspec.Struct):
         return min(self._answer_valid_until, self.of_workers.next_change(now))
 
     def jobs(self, now: float) -> Jobs | None:
-        is_whole_queue = self._counters is not None
-        done, failed, failed_in_hour = (self.of_queue if is_whole_queue else self.of_workers).rates(now)
-        if done is None and self._oldest_seconds is None:
+        is_whole_queue = self.counters is not None
+        rates = (self.of_queue if is_whole_queue else self.of_workers).rates(now)
+        if rates.done is None and self._oldest_seconds is None:
             return None
+        is_plain = rates.succeeded == (rates.done or 0) - (rates.failed or 0)
         return Jobs(
-            done_per_minute=done,
-            failed_per_minute=failed,
-            failed_per_hour=failed_in_hour,
+            done_per_minute=rates.done,
+            failed_per_minute=rates.failed,
+            failed_per_hour=rates.failed_in_hour,
+            succeeded_per_minute=None if is_plain else rates.succeeded,
+            is_estimated=rates.is_estimated,
             is_whole_queue=is_whole_queue,
             oldest_seconds=None if self._oldest_seconds is None else int(self._oldest_seconds),
         )
@@ -158,9 +163,18 @@ def _is_lost_and_idle(machine: OwnMachine) -> bool:
     return machine.is_lost and machine.activity.reports_no_job
 
 
-def _increase(
-    last: WorkerReport | QueueCounters | None, done: int, failed: int | None
-) -> tuple[int, int | None]:
-    """Return by how much two counters have risen. One that has fallen was reset."""
-    done_before, failed_before = (last.done or 0, last.failed or 0) if last else (0, 0)
-    return max(0, done - done_before), None if failed is None else max(0, failed - failed_before)
+def _ended_in(report: WorkerReport | None) -> Ended:
+    """Return all attempts that have ended in a machine."""
+    if report is None or report.done is None:
+        return Ended()
+    if report.unheard is None:
+        return Ended.of_counters(report.done, report.failed)
+    heard = report.results or Results()
+    return Ended(
+        done=report.done,
+        succeeded=heard.succeeded,
+        failed=report.failed_for_good or 0,
+        retried=heard.retried,
+        unjudged=report.unheard,
+        tells_failures=report.results is not None,
+    )

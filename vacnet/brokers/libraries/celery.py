@@ -1,8 +1,8 @@
 """Celery on Redis: its tasks, its workers' reports, and what may hide either. Tasks have no time.
 
 Workers publish heartbeats also without `-E`. Only with it do they send the events of tasks, on other
-channels. These are up to 3 kB for each task of each worker in the database, so they are received only during
-rollouts.
+channels. These are up to 3 kB for each task of each worker in the database, so outside rollouts, many
+are only sampled.
 """
 
 from __future__ import annotations
@@ -178,7 +178,15 @@ class CeleryLayout(Layout):
 # --- events, and the results of tasks -----------------------------------------------------------------
 
 _JSON = "application/json"
-_RESULTS = {"task-succeeded": Results(1, 0), "task-failed": Results(0, 1), "task-retried": Results(0, 1)}
+_RESULTS = {
+    "task-succeeded": Results(succeeded=1),
+    "task-failed": Results(failed=1),
+    "task-retried": Results(failed=1, retried=1),
+}
+EVENT_BYTES_PER_SECOND = 500_000
+"""About 170 tasks. Redis sends all events to each factory, so each takes at most this much on average."""
+BURST_SECONDS = 60.0
+"""What it has left unused of that, it may take later, but only from so long ago."""
 
 _Number = Annotated[int, msgspec.Meta(ge=0, le=COUNTER_MAX)]
 
@@ -242,11 +250,25 @@ class _TaskResults:
         events = ("task.multi", *(name.replace("-", ".") for name in _RESULTS))
         self._subscription = Subscription(server, ca_file, _channels(queue, server, *events), samples=True)
         self._retry_at = -math.inf
+        self._paid_until = -math.inf
+        """When the events that were taken so far are within `EVENT_BYTES_PER_SECOND`."""
         self._new: dict[str, Results] = {}
         """By machine, what `take` has yet to return."""
 
-    async def fetch(self) -> list[bytes]:
+    async def fetch(self, *, wants_all: bool) -> list[bytes]:
         """Return the messages since the last call, for `count`."""
+        now = time.monotonic()
+        if now < self._paid_until and not wants_all:
+            return []
+        messages = await self._fetch()
+        if not wants_all:
+            seconds = sum(map(len, messages)) / EVENT_BYTES_PER_SECOND
+            self._paid_until = max(self._paid_until, now - BURST_SECONDS) + seconds
+            if now < self._paid_until:
+                self.close()
+        return messages
+
+    async def _fetch(self) -> list[bytes]:
         if time.monotonic() < self._retry_at:
             return []
         try:
@@ -329,12 +351,10 @@ class CeleryReports(Source):
     async def _read(self, machines: Machines) -> Reading:
         since_wall = self._fetched_wall
         self._fetched_wall = time.time()
-        if not self.wants_results:
-            self._results.close()
         # A server that refuses subscriptions logs each attempt, so one is tried before the other.
         messages = await self._subscription.fetch() if self.reading is None else []
         # These come first, so that the sender of each has been heard going online.
-        task_events = await self._results.fetch() if self.wants_results else []
+        task_events = await self._results.fetch(wants_all=self.wants_all_results)
         messages += await self._subscription.fetch()
         now = time.monotonic()
         heard = self._heard = {key: last for key, last in self._heard.items() if key[0] in machines}

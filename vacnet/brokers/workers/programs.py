@@ -19,7 +19,9 @@ def queue_with_reports(target: Target) -> Queue | None:
 
 
 def add_up(before: Results | None, new: Results) -> Results:
-    return Results(before.succeeded + new.succeeded, before.failed + new.failed) if before else new
+    if before is None:
+        return new
+    return Results(before.succeeded + new.succeeded, before.failed + new.failed, before.retried + new.retried)
 
 
 class Program(msgspec.Struct, frozen=True):

@@ -34,8 +34,8 @@ class Source(ABC):
         self.reading: Reading | None = None
         """The result of the last `read`; None if that failed."""
         self.problem: Problem | None = None
-        self.wants_results = False
-        """Whether `read` also gets the results of jobs where that is costly."""
+        self.wants_all_results = False
+        """Whether `read` gets the result of every job, even where that is costly."""
         self._prefix = queue.prefix
         self._server = server
         self._ca_file = ca_file

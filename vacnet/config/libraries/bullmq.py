@@ -2,4 +2,4 @@
 
 from vacnet.config.libraries.library import Library
 
-LIBRARY = Library(title="BullMQ", usual_prefix="bull")
+LIBRARY = Library(title="BullMQ", usual_prefix="bull", notes_job_times=True)

@@ -345,6 +345,7 @@ def _check_heartbeats(worker: Worker, stop: Stop) -> Iterator[Problem]:
 
 LIBRARY = Library(
     title="Celery",
+    prefetches=True,
     usual_name="celery",
     keys=("name", "prefix", "sep"),
     key_variables={

@@ -58,6 +58,8 @@ def _check_stop(stop: Stop) -> Iterator[Problem]:
 
 LIBRARY = Library(
     title="Dramatiq",
+    notes_job_times=True,
+    prefetches=True,
     usual_name="default",
     usual_prefix="dramatiq",
     runs_on_rabbitmq=True,

@@ -116,6 +116,10 @@ class Library(msgspec.Struct, frozen=True, kw_only=True):
     """Whether `redis://` with an option such as `ssl_cert_reqs` means `rediss://`."""
     lone_login_is_password: bool = False
     """Whether `redis://WORD@HOST` has a password, and not a user."""
+    notes_job_times: bool = False
+    """Whether its jobs say when they were submitted. Its module in `brokers/` then has `ages`."""
+    prefetches: bool = False
+    """Whether workers fetch jobs before they can begin them."""
 
     # On RabbitMQ.
     runs_on_rabbitmq: bool = False

@@ -74,6 +74,7 @@ def _names(workers: Iterable[Worker]) -> set[str]:
 
 LIBRARY = Library(
     title="RQ",
+    notes_job_times=True,
     usual_name="default",
     usual_prefix="rq",
     key_variables={"prefix": "RQ_KEY_PREFIX"},

@@ -61,6 +61,7 @@ def _check_stop(stop: Stop) -> Iterator[Problem]:
 
 LIBRARY = Library(
     title="Sidekiq",
+    notes_job_times=True,
     usual_name="default",
     lone_login_is_password=True,  # since version 7
     has_reports=True,

@@ -10,8 +10,9 @@ from rich.text import Text
 
 from vacnet import quantities
 from vacnet.api.answers import SpaceState
+from vacnet.api.processors import of_whole_space
 from vacnet.api.timeline import Mark
-from vacnet.console import jobs, model, space, table
+from vacnet.console import jobs, model, space, table, targets
 from vacnet.console.dashboard.data import ScreenData
 from vacnet.console.model import Cell, Column, Tone
 from vacnet.console.needs import SIGNS, Need, Urgency
@@ -78,7 +79,15 @@ def headline(state: SpaceState, mode: Mode, update: Mark | None, now: float, wid
         for brief in (False, True)
     ]
     usage = spread(lines[lines[0].cell_len > width], table.text_of(space.machines_running(state)), width)
-    return [spread(first, time, width), *([] if is_beside else [version]), usage, *_jobs(state, width)]
+    top = [spread(first, time, width), *([] if is_beside else [version]), usage]
+    return [*top, *_pipes(state, width), *_jobs(state, width)]
+
+
+def _pipes(state: SpaceState, width: int) -> list[Text]:
+    if not any(one.pipe for one in state.targets):
+        return []
+    line = Text(table.BETWEEN_FACTS).join(map(table.text_of, targets.pipe_facts(of_whole_space(state))))
+    return [table.fit(line, max(1, min(width, line.cell_len)), LEFT)]
 
 
 def _jobs(state: SpaceState, width: int) -> list[Text]:

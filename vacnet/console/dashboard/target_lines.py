@@ -19,6 +19,7 @@ NOW_WIDTH = len("running, short of processors")
 NOW_WIDTH_MIN = 18
 WAITING_WIDTH = len("999 for 59m59s")
 NAME_WIDTH_MIN = 6
+CPU_WIDTH = len("100%")
 BAR_WIDTH_MAX = 40
 STRIP_WIDTH_MIN = 6
 BAR_TITLES = ("processors (due: by its share)", "(due: by share)", "(by share)")
@@ -62,6 +63,8 @@ def _layout(shown: Sequence[TargetState], most: int, width: int) -> table.Column
     room = width - name - 2 * number - NOW_WIDTH - len(table.GAP) * 5
     room -= sum(each + len(table.GAP) for _, each in of_jobs)
     due = number
+    cpu = CPU_WIDTH if any(one.cpu for one in shown) else 0
+    room -= cpu and cpu + len(table.GAP)
     past = len(targets.PAST.title) if any(one.past for one in shown) else 0
     room -= past and past + len(table.GAP)
     if any(one.jobs for one in shown) and room + 2 * len(table.GAP) < NOW_WIDTH_MIN - NOW_WIDTH:
@@ -72,6 +75,7 @@ def _layout(shown: Sequence[TargetState], most: int, width: int) -> table.Column
         (targets.NAME, name),
         (targets.HAS, number),
         (targets.DUE, due),
+        (targets.CPU, cpu),
         (Column(key="bar", title=_fitting(BAR_TITLES, bar)), bar),
         (targets.PAST, past),
         *of_jobs,
@@ -84,13 +88,13 @@ def _layout(shown: Sequence[TargetState], most: int, width: int) -> table.Column
 def _job_columns(shown: Sequence[TargetState]) -> list[tuple[Column, int]]:
     """Return the columns about jobs that any target has, with their widths."""
     counted = [one for one in shown if one.waiting is not None]
-    cells = [jobs.job_cells(one) for one in shown if one.jobs]
+    cells = [jobs.job_cells(one) for one in shown if jobs.tells_of_jobs(one)]
 
     def known(column: Column) -> list[tuple[Column, int]]:
-        widest = max((len(row[column.key].text) for row in cells), default=0)
+        widest = max((len(row.get(column.key, model.EMPTY).text) for row in cells), default=0)
         return [(column, max(widest, len(column.title)))] if widest else []
 
-    columns = [*known(jobs.DONE), *known(jobs.FAILED)]
+    columns = [*known(jobs.done_column(shown)), *known(jobs.FAILED), *known(jobs.UNACKED)]
     if oldest := known(jobs.OLDEST):
         count = max([len(COUNT.title), *(len(str(one.waiting)) for one in counted)])
         return [*columns, (COUNT, count), *oldest]

@@ -142,7 +142,8 @@ class WorkWatch:
         )
         names = {one.uuid: one.name for one in self._machines()}
         self._warnings.replace(Topic.WORKERS, faulty_workers(agent, names, now))
-        self._warnings.replace(Topic.JOBS, self._failing_jobs.find(agent, now))
+        failing_jobs = self._failing_jobs.find(agent, now)
+        self._warnings.replace(Topic.JOBS, [one for one in failing_jobs if one.target not in self._failing])
         self._warnings.replace(Topic.LEAVING, self._requests.find(agent, now, names))
         self._warnings.replace(Topic.WAITING, self._jobs.beside_room(agent, now))
         told = (problem for topic in TOLD_ANYWHERE for problem in self._warnings.about(topic))

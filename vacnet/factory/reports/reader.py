@@ -20,7 +20,6 @@ from vacnet.agent.workers.news import REPORT_SECONDS, WorkersReported
 from vacnet.brokers.counter import QueueVariables
 from vacnet.brokers.workers.programs import Program, Reading, queue_with_reports
 from vacnet.config.libraries.kinds import QueueKind
-from vacnet.config.libraries.recognise import lacks_task_events
 from vacnet.config.model import Target
 from vacnet.config.queue import Queue, Server, Service
 from vacnet.config.sections import FetchSettings
@@ -58,7 +57,6 @@ class _Watched(msgspec.Struct):
     heard: Heard = msgspec.field(default_factory=Heard)
     names: tuple[str, ...] = ()
     is_rolling_out: bool = False
-    wants_results: bool = False
     places: list[_Place] | None = None
     """All its addresses on Redis, because a worker that has failed over stays there; None if unknown."""
 
@@ -78,6 +76,7 @@ class ReportReader:
         self._targets = targets
         self._fetch = fetch
         self._tell = tell
+        self._began_at = boot_seconds()
         self._own = OwnMachines()
         self._lingering = Lingering()
         self._watched: dict[str, _Watched] = {}
@@ -117,9 +116,9 @@ class ReportReader:
         places &= self._sources.keys()  # a late `_locate` may name one that was just closed
         for place in self._sources.keys() - places - self._jobs.running.keys():
             await self._sources.pop(place).close()
-        wanted = {place for one in self._watched.values() if one.wants_results for place in one.places or ()}
+        wanted = {place for one in self._watched.values() if one.is_rolling_out for place in one.places or ()}
         for place in places:
-            self._sources[place].wants_results = place in wanted
+            self._sources[place].wants_all_results = place in wanted
         await self._do({place: partial(self._sources[place].read, self._own) for place in places})
         programs = {place: _by_machine(self._sources[place].reading) for place in places}
         for watched in self._watched.values():
@@ -160,7 +159,6 @@ class ReportReader:
                 watched.queue = queue
                 watched.machines = now
                 watched.is_rolling_out = _is_rolling_out(scheduled)
-                watched.wants_results = watched.is_rolling_out or _keeps_record(scheduled)
         self._own.use(one for each in self._watched.values() for one in (each.machines | each.ended).values())
 
     async def _locate(self, watched: _Watched) -> None:
@@ -192,14 +190,13 @@ class ReportReader:
         before = watched.tallies
         watched.tallies = {}
         reports = []
-        for uuid in watched.machines | watched.ended:
+        for uuid, machine in (watched.machines | watched.ended).items():
             found = [one for place in places for one in programs[place].get(uuid, ())]
             if found or uuid in before or (may_be_silent and uuid in watched.heard.missed):
-                tally = watched.tallies[uuid] = before.get(uuid) or Tally(uuid)
+                is_new = machine.created_at >= self._began_at
+                tally = watched.tallies[uuid] = before.get(uuid) or Tally(uuid, is_new=is_new)
                 tally.update(found)
                 tally.add_results({place: self._sources[place].take_results(uuid) for place in places}, now)
-                if not watched.wants_results:
-                    tally.forget_results()
                 has_ended = uuid in watched.ended
                 reports.append(
                     tally.last_report() if has_ended else tally.report(may_be_silent=may_be_silent)
@@ -210,11 +207,6 @@ class ReportReader:
 
 def _is_rolling_out(target: ScheduledTarget) -> bool:
     return target.rollout.is_judging or target.rollout.is_stopped
-
-
-def _keeps_record(target: ScheduledTarget) -> bool:
-    is_wanted = target.rollout.judge.succession.wants_results(boot_seconds())
-    return is_wanted and not lacks_task_events(target.definition)
 
 
 def _by_machine(reading: Reading | None) -> _ByMachine:

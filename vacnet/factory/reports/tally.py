@@ -15,19 +15,24 @@ LAG_SECONDS = 10.0
 class Tally:
     """Its counters never fall, also if programs exit or restart, or the broker loses its data."""
 
-    def __init__(self, uuid: str) -> None:
+    def __init__(self, uuid: str, *, is_new: bool = True) -> None:
+        """Unless the machine `is_new`, it has done jobs while nobody listened."""
         self._uuid = uuid
         self._programs: dict[str, Program] = {}
         self._are_gone = False
         self._done: int | None = None
         self._failed: int | None = None
         self._heard: Results | None = None
-        """What events have shown since their reading last began."""
+        """What events have shown."""
         self._heard_by_address: dict[Hashable, Results] = {}
         self._heard_lately: deque[tuple[float, Results]] = deque()
         """The values of `_heard` in the last `LAG_SECONDS`, with their times."""
         self._heard_long_ago = Results()
         """Its value before those."""
+        self._done_lately: deque[tuple[float, int]] = deque()
+        self._done_before = 0 if is_new else None
+        """The jobs that had ended when the first event could be heard."""
+        self._unheard = 0
 
     def update(self, programs: Collection[Program]) -> None:
         """Take all that the broker shows of the machine now."""
@@ -57,12 +62,20 @@ class Tally:
                 self._heard_by_address[address] = add_up(before, results)
                 self._heard = _highest(self._heard, self._heard_by_address[address])
                 self._heard_lately.append((now, self._heard))
+        if self._done is not None:
+            self._done_lately.append((now, self._done))
+            self._done_before = self._done if self._done_before is None else self._done_before
+        while self._done_lately and self._done_lately[0][0] < now - LAG_SECONDS:
+            self._note_unheard(self._done_lately.popleft()[1], self._heard)
 
-    def forget_results(self) -> None:
-        self._heard = None
-        self._heard_by_address.clear()
-        self._heard_lately.clear()
-        self._heard_long_ago = Results()
+    def _note_unheard(self, done: int, heard: Results | None) -> None:
+        """Count the jobs whose event would have come by now."""
+        judged = heard.succeeded + heard.failed if heard else 0
+        self._unheard = max(self._unheard, done - (self._done_before or 0) - judged)
+
+    @property
+    def _unheard_jobs(self) -> int | None:
+        return self._unheard if self._done is not None and self._failed is None else None
 
     def report(self, *, may_be_silent: bool) -> WorkerReport:
         heard = [one for one in self._programs.values() if not (one.is_silent or self._are_gone)]
@@ -73,6 +86,7 @@ class Tally:
             done=self._done,
             failed=self._failed,
             results=self._results(),
+            unheard=self._unheard_jobs,
             is_silent=may_be_silent and not heard,
             is_stale=not heard,
             is_paused=bool(programs) and all(one.is_paused for one in programs),
@@ -91,11 +105,23 @@ class Tally:
         """
         running = self.report(may_be_silent=False).running
         done, failed = (None if count is None else count + running for count in (self._done, self._failed))
-        return WorkerReport(uuid=self._uuid, running=0, done=done, failed=failed)
+        self._note_unheard(done or 0, self._heard)
+        return WorkerReport(
+            uuid=self._uuid,
+            running=0,
+            done=done,
+            failed=failed,
+            results=self._heard,
+            unheard=self._unheard_jobs,
+        )
 
 
 def _highest(one: Results | None, other: Results) -> Results:
-    return Results(max(one.succeeded, other.succeeded), max(one.failed, other.failed)) if one else other
+    if one is None:
+        return other
+    return Results(
+        max(one.succeeded, other.succeeded), max(one.failed, other.failed), max(one.retried, other.retried)
+    )
 
 
 def _risen(total: int | None, now: int | None, before: int | None) -> int | None:

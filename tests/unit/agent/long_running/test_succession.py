@@ -26,20 +26,6 @@ def awaits_jobs(succession, seconds=0):
     return succession.awaits_jobs
 
 
-@pytest.mark.parametrize(
-    ("succeeded", "seconds", "expected"), [(199, 0, True), (200, 299, False), (200, 300, True)]
-)
-def test_results_are_not_needed_for_five_minutes_after_200_jobs(succeeded, seconds, expected):
-    assert with_record(succeeded).wants_results(NOW + seconds) is expected
-
-
-def test_results_are_needed_while_a_version_is_in_doubt():
-    succession = after_change()
-    assert succession.wants_results(NOW)
-    succession.read_space(jobs(20), {}, NOW, has_old_workers=False)
-    assert not succession.wants_results(NOW)
-
-
 @pytest.mark.parametrize(("here", "elsewhere", "expected"), [(19, 0, False), (20, 0, True), (10, 10, True)])
 def test_a_rollout_waits_only_if_the_hosts_together_have_a_record(here, elsewhere, expected):
     succession = after_change(here)

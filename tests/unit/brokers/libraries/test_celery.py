@@ -79,7 +79,7 @@ async def reports(filled):
 @pytest.fixture
 async def results(filled):
     async with reports_on(filled, "celery") as source:
-        source.wants_results = True
+        source.wants_all_results = True
         await programs(source)
         yield source
 
@@ -293,17 +293,29 @@ async def test_results_are_counted_and_taken_once(filled, results):
     assert results.take_results(MACHINE) is None
 
 
-async def test_results_are_not_received_unless_they_are_wanted(filled, reports):
-    await filled.run_all(event(), succeeded())
-    await programs(reports)
-    assert reports.take_results(MACHINE) is None
+@pytest.mark.parametrize(("wants_all", "heard"), [(False, [1, 0, 0, 1]), (True, [1, 1, 1, 1])])
+async def test_outside_rollouts_too_many_results_are_only_sampled(
+    filled, reports, clock, monkeypatch, wants_all, heard
+):
+    monkeypatch.setattr(celery, "BURST_SECONDS", 0)
+    monkeypatch.setattr(celery, "EVENT_BYTES_PER_SECOND", len(succeeded()[-1]) / 3)
+    reports.wants_all_results = wants_all
+    found = []
+    for _ in heard:
+        clock.advance(2)
+        await filled.run_all(event(), succeeded())
+        await programs(reports)
+        found.append((reports.take_results(MACHINE) or Results()).succeeded)
+    assert found == heard
 
 
 @pytest.mark.parametrize(
     ("messages", "expected"),
     [
         pytest.param([succeeded(), succeeded(clock=99)], Results(2, 0), id="each alone, as with gevent"),
-        pytest.param([event("/0.celeryev/task.retried", type="task-retried")], Results(0, 1), id="a retry"),
+        pytest.param(
+            [event("/0.celeryev/task.retried", type="task-retried")], Results(0, 1, retried=1), id="a retry"
+        ),
         pytest.param([succeeded(hostname=f"unheard@{HOST}")], None, id="from a worker without heartbeats"),
         pytest.param([succeeded(content_type="application/x-python-serialize")], None, id="pickled"),
         pytest.param([("PUBLISH", "/0.celeryev/task.multi", "nonsense")], None, id="nonsense"),
@@ -326,7 +338,7 @@ async def test_results_add_up_until_they_are_taken(filled, results):
 async def test_refused_results_hide_no_heartbeat_and_are_asked_for_seldom(filled, clock, seconds, attempts):
     await filled.run("ACL", "SETUSER", "default", "resetchannels", "&*/worker.*")
     async with reports_on(filled, "celery") as reports:
-        reports.wants_results = True
+        reports.wants_all_results = True
         await programs(reports)
         clock.advance(seconds)
         await programs(reports)
