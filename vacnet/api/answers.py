@@ -15,6 +15,7 @@ from vacnet.api.rules import Decision
 from vacnet.api.space import FactoryState, MachineState, ProcessorCounts, TargetState, Trouble
 from vacnet.api.timeline import Timeline
 from vacnet.api.why import Why
+from vacnet.api.work import WorkHistory
 from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem, ProblemError
 
@@ -414,6 +415,8 @@ class SpaceHistory(History, frozen=True, kw_only=True):
     """How many factories were counted, including this one."""
     missing: dict[str, str]
     """Factories that were not counted, each with the reason, such as `remote.too-old`."""
+    work: WorkHistory | None = None
+    """What was done and what happened, in one point. Only `vacnet history` adds this, from `/v1/work`."""
 
 
 class Accounting(Response, frozen=True, kw_only=True):
@@ -449,6 +452,15 @@ class TimelineState(Response, frozen=True, kw_only=True):
     """
 
     timeline: Timeline
+
+
+class WorkState(Response, frozen=True, kw_only=True):
+    """`GET /v1/work?since=UNIX&until=UNIX&points=N`: the jobs, CPU time and waits of the space over time.
+
+    By default, the last day in one point. Incidents are listed only if there is one point.
+    """
+
+    work: WorkHistory
 
 
 class PeerState(msgspec.Struct, frozen=True, kw_only=True):

@@ -52,12 +52,14 @@ from vacnet.api.answers import (
     WakeOrder,
     WakeState,
     WhyState,
+    WorkState,
 )
 from vacnet.api.deliveries import Deliveries
 from vacnet.api.output import Output, decode_output
 from vacnet.api.rollouts import RestartOrder, RestartState, SpaceRollout
 from vacnet.api.screen import Screen
 from vacnet.api.timeline import Timeline
+from vacnet.api.work import WorkHistory
 from vacnet.exits import Exit
 from vacnet.paths import exists
 from vacnet.problems import Problem, ProblemError
@@ -280,8 +282,11 @@ class Client:
 
     def timeline(self, since: float, until: float, points: int) -> Timeline:
         """Return the processors of the space between two times (Unix seconds), in at most 1,000 points."""
-        query = {"since": max(1, math.floor(since)), "until": max(2, math.ceil(until)), "points": points}
-        return self._get("/v1/timeline", TimelineState, **query).timeline
+        return self._get("/v1/timeline", TimelineState, **_steps(since, until, points)).timeline
+
+    def work(self, since: float, until: float, points: int) -> WorkHistory:
+        """Return the work of the space in the same way; with one point, also what happened."""
+        return self._get("/v1/work", WorkState, **_steps(since, until, points)).work
 
     def log_tail(self, machine: str, lines: int) -> bytes:
         """Return the last lines of the console log of a machine."""
@@ -470,3 +475,7 @@ def poll(question: Callable[[], _Polled], timeout_seconds: float | None) -> Iter
         if end is not None and time.monotonic() >= end:
             return
         time.sleep(POLL_SECONDS if end is None else max(0.0, min(POLL_SECONDS, end - time.monotonic())))
+
+
+def _steps(since: float, until: float, points: int) -> dict[str, int]:
+    return {"since": max(1, math.floor(since)), "until": max(2, math.ceil(until)), "points": points}

@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from vacnet.api.answers import HISTORY_SECONDS_MAX, TimelineState
+from vacnet.api.answers import HISTORY_SECONDS_MAX, History, TimelineState
 from vacnet.api.client import Client, ClientError
 from vacnet.api.timeline import OTHERS, Point, Timeline
 from vacnet.cli import output
@@ -43,8 +43,11 @@ def history(
     (Apptainer) and PR (process). `--by code` groups them by the code in their
     shutdown message.
 
-    With --space or `--by factory`, the command queries all live factories for up to
-    20 seconds, and lists any factories that could not be counted.
+    With --space, the command first tells what happened in the whole space: each
+    target's jobs, failures, waits and CPU efficiency, and then the deployments,
+    absent hosts, warnings and backlogs. To count the workers, it queries all live
+    factories for up to 20 seconds, and lists any that could not be counted. So does
+    `--by factory`.
 
     With --json, the counts are always grouped by target, hour and code, and also by
     factory if they cover the whole space. The exit code is 66 if a target does not
@@ -53,6 +56,8 @@ def history(
     With --plot or --svg, the command instead plots how many processors were in use
     in the whole space, by target or by kind. --json then prints the data of the
     plot.
+
+    Example: vacnet history --space --since 12h
 
     Example: vacnet history --since 7d --by day
 
@@ -65,7 +70,7 @@ def history(
         since: Count from this time: 2026-11-24, or 7d for seven days ago. The limit is 92d [default: 24h].
         until: Count up to this time, rounded up to a full hour; default: now.
         by: How to group the rows.
-        space: Count the workers of all live factories.
+        space: Tell what happened in the whole space, and count the workers of all live factories.
         plot: Plot the processors that were in use in the space over time.
         svg: Save the plot in this file, as SVG.
         dark: Give the SVG a dark background.
@@ -91,13 +96,27 @@ def _count(
     client = output.client_for(options, ANSWER_SECONDS)
     with WaitingLine("counting ended machines"):
         if space or by == "factory":
-            counted = space_history(client, begin, end, by, json=options.json)
+            counted = _with_work(space_history(client, begin, end, by, json=options.json), client, period)
         else:
             counted = client.history(int(begin))
     check_targets(target, {tally.target for tally in counted.tallies}, client)
     chosen = (one for one in counted.tallies if one.hour < end and (not target or one.target in target))
     answer = msgspec.structs.replace(counted, tallies=tuple(chosen))
-    output.print_table(answer, lambda state: history_view(state, time.time(), by, begin, end), options)
+    output.print_table(
+        answer, lambda state: history_view(state, time.time(), by, begin, end, target), options
+    )
+
+
+def _with_work(counted: History, client: Client, period: tuple[float, float]) -> History:
+    begin, end = period
+    if begin + 1 > (end := min(end, time.time())):
+        return counted
+    try:
+        return msgspec.structs.replace(counted, work=client.work(begin, end, 1))
+    except ClientError as error:
+        if error.exit_code is not Exit.NO_INPUT:  # an older release, or no snapshots
+            raise
+        return counted
 
 
 def check_targets(names: tuple[str, ...], recorded: set[str], client: Client) -> None:

@@ -19,6 +19,7 @@ from vacnet.console import model
 from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.model import EMPTY, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
+from vacnet.console.work import work_legend, work_tables, work_warnings
 from vacnet.outcomes import Kind, means
 
 HOUR = 3600.0
@@ -103,7 +104,9 @@ DIMENSIONS: Mapping[str, Dimension] = {
 }
 
 
-def history_view(state: History, now: float, by: str, asked: float, until: float = math.inf) -> View:
+def history_view(
+    state: History, now: float, by: str, asked: float, until: float = math.inf, targets: Collection[str] = ()
+) -> View:
     """Return the view of a history.
 
     Args:
@@ -112,6 +115,7 @@ def history_view(state: History, now: float, by: str, asked: float, until: float
         by: One of `DIMENSIONS`.
         asked: The requested beginning; the record may begin later.
         until: The end, if it is before the time of the answer.
+        targets: The only targets whose work is shown; all if there are none.
     """
     dimension = DIMENSIONS[by]
     ended = sum(tally.ended for tally in state.tallies)
@@ -119,20 +123,30 @@ def history_view(state: History, now: float, by: str, asked: float, until: float
     end = min(state.time, until)
     ends = f", until {model.date_time(end)}" if end < state.time else ""
     missing = not_counted(state.missing) if isinstance(state, SpaceHistory) else ()
+    work = state.work if isinstance(state, SpaceHistory) and by == "target" else None
+    notes = [
+        *(f"machines {one}" if work else one for one in missing),
+        *(work_warnings(work, state.since) if work else ()),
+    ]
     return View(
         facts=(
             model.title("history of", _whose(state)),
             cell(f"since {model.date_time(state.since)}{begins}{ends}"),
             model.machine_count(ended, " ended"),
         ),
-        warnings=(*model.staleness(state.factory, state.time, now), *map(model.warning, missing)),
+        warnings=(*model.staleness(state.factory, state.time, now), *map(model.warning, notes)),
         tables=(
+            *(work_tables(work, targets, now) if work else ()),
             Table(
-                columns=(Column(key="name", title=dimension.title), *dimension.columns),
+                columns=(
+                    Column(key="name", title="MACHINES OF" if work else dimension.title),
+                    *dimension.columns,
+                ),
                 rows=tuple(_rows(state, dimension, now, end)) if state.tallies else (),
                 empty=NOTHING_ENDED,
             ),
         ),
+        legend=work_legend(work) if work else (),
     )
 
 

@@ -356,6 +356,12 @@ class Dashboard(OrderingScreen):
             self.history.zoom(-by)
             self.draw()
 
+    def action_plot(self) -> None:
+        """Plot the next measure, or go to the first screen, which has the plot."""
+        if self.on_overview:
+            self.history.next_measure()
+        self.action_overview()
+
     def action_jump(self, seconds: int) -> None:
         """Show the snapshot that is a number of seconds later or earlier."""
         self.run_travel(lambda: self.travel.jump(seconds))

@@ -169,6 +169,8 @@ KEYS = (
     KeyBinding("y", "y", "raw", "show everything about the selected line as JSON"),
     KeyBinding("c", "c", "copy", "copy the name of the selected line", "c copy"),
     KeyBinding("z", "z", "freeze", "freeze or unfreeze the screen", "z freeze"),
+    KeyBinding("v", "v", "plot", "switch the plot: processors, CPU used, jobs done, failed, waiting",
+        "v plot"),
     KeyBinding("left_square_bracket", "[", "step(-1)", "plot a longer period, up to 90 days", past=False),
     KeyBinding("right_square_bracket", "]", "step(1)", "plot a shorter period, down to 5 min", past=False),
     KeyBinding("t", "t", "travel", "go back in time", "t time", past=False),
@@ -189,7 +191,7 @@ KEYS = (
     KeyBinding("q", "q", "leave", "quit", "q quit"),
 )  # fmt: skip
 LIST_ORDER = ("?", "q", "special", "w", "Enter", "Esc", "t", "4", "/")
-FIRST_SCREEN_ORDER = ("?", "q", "!", "w", "4", "special", "t", "Enter", "/")
+FIRST_SCREEN_ORDER = ("?", "q", "!", "w", "v", "4", "special", "t", "Enter", "/")
 """The keys in the footer, the most useful first; `special` are those of one pane, or of the past."""
 ACTIONS = frozenset(key.name for key in KEYS)
 
@@ -210,7 +212,7 @@ def footer(
     """
     here = [key for key in active(pane, past=past) if key.brief and (write or not key.orders)]
     for key in sorted(here, key=lambda key: _rank(key, FIRST_SCREEN_ORDER if on_overview else LIST_ORDER)):
-        if not on_overview or key.name not in {"out", "sort", "copy"}:
+        if key.name not in ({"out", "sort", "copy"} if on_overview else {"plot"}):
             yield key.undoing if key.name == in_force else key.brief
 
 

@@ -118,19 +118,24 @@ class Overview(msgspec.Struct, kw_only=True):
         if height < PLOT_LINES_MIN:
             return []
         period = f"last {range_in_words(history.seconds)}"
-        title = f"processors, {period}" if history.is_recorded else f"{period} (as seen here)"
         keys = "arrows: move" if scene.cursor else "[ ] range"
-        reserve = f"  {model.RESERVE} reserve" if processors_of(scene.state).reserve else ""
-        legend = f"{IDLE} idle  {DRAINED} {NOT_OFFERED}  {SILENT} silent{reserve}   {keys}"
+        if history.measure is None:
+            timeline = history.timeline
+            title = f"processors, {period}" if history.is_recorded else f"{period} (as seen here)"
+            reserve = f"  {model.RESERVE} reserve" if processors_of(scene.state).reserve else ""
+            legend = f"{IDLE} idle  {DRAINED} {NOT_OFFERED}  {SILENT} silent{reserve}   {keys}"
+        else:
+            shown = history.plotted
+            timeline = shown.timeline if shown else None
+            title = f"{(shown or history.measure).title}, {period}"
+            legend = f"{model.clean(shown.note) if shown else ''}   {keys}".lstrip()
         heading = spread(Text(title, "dim"), Text(model.clean(history.trouble) or legend, "dim"), width)
-        if history.timeline is None:
+        if timeline is None:
             return [heading, *[Text()] * (height - 1)]
-        made_from = history.timeline, width, height, palette, scene.cursor
+        made_from = timeline, width, height, palette, scene.cursor
         if made_from != self._plot[0]:
             size = width, height - 1
-            drawn = plot_lines(
-                history.timeline, *size, palette, cursor=scene.cursor, ascii_signs=self.ascii_signs
-            )
+            drawn = plot_lines(timeline, *size, palette, cursor=scene.cursor, ascii_signs=self.ascii_signs)
             self._plot = made_from, drawn
         return [heading, *self._plot[1]]
 

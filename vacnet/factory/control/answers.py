@@ -41,6 +41,7 @@ from vacnet.api.answers import (
     SpaceState,
     TimelineState,
     WhyState,
+    WorkState,
 )
 from vacnet.api.conditions import Topic
 from vacnet.api.deliveries import Deliveries
@@ -119,6 +120,15 @@ def numbers(
     )
 
 
+def _period(since: int, until: int, now: float) -> tuple[float, float]:
+    end = until or now
+    begin = since or end - TIMELINE_SECONDS
+    if begin >= end:
+        text = f"since={since}: expected a time before until={end:.0f}"
+        raise RefusedError(HTTPStatus.BAD_REQUEST, "request.bad-number", text)
+    return begin, end
+
+
 class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     """Answers requests about one factory. A request that is refused raises `RefusedError`."""
 
@@ -173,7 +183,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             time=time.time(),
             version=__version__,
             factories=(*view.factories, *unheard),
-            targets=self.positions.give(view.targets),
+            targets=self.targets.with_pipes(self.positions.give(view.targets)),
             starts_last_minute=view.starts_last_minute,
             gossip_port=self.own_addresses.ports[0],
             rule_version=view.rule_version,
@@ -409,16 +419,21 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     async def timeline(self, since: int, until: int, points: int) -> TimelineState:
         """Return the timeline; for a number that is 0, the default is used."""
         now = time.time()
-        end = until or now
-        begin = since or end - TIMELINE_SECONDS
-        if begin >= end:
-            text = f"since={since}: expected a time before until={end:.0f}"
-            raise RefusedError(HTTPStatus.BAD_REQUEST, "request.bad-number", text)
+        begin, end = _period(since, until, now)
         try:
             timeline = await self.snapshots.timeline(begin, end, points or TIMELINE_POINTS, now)
         except sqlite3.Error as error:
             raise self._unreadable(error) from error
         return TimelineState(factory=self.settings().factory.name, time=now, timeline=timeline)
+
+    async def work(self, since: int, until: int, points: int) -> WorkState:
+        """Return the work in the same way."""
+        now = time.time()
+        try:
+            work = await self.snapshots.work(*_period(since, until, now), points or 1, now)
+        except sqlite3.Error as error:
+            raise self._unreadable(error) from error
+        return WorkState(factory=self.settings().factory.name, time=now, work=work)
 
     def _unreadable(self, error: sqlite3.Error) -> RefusedError:
         what = f"the snapshots in {self.settings().state_directory} cannot be read"

@@ -167,11 +167,8 @@ class ControlServer:
                 _number(request, "at", 0, 1 << 50) / 1000,
                 _number(request, "after", 0, STEPS_MAX) - _number(request, "before", 0, STEPS_MAX),
             ),
-            "/v1/timeline": lambda request: answers.timeline(
-                _number(request, "since", 0, 1 << 40),
-                _number(request, "until", 0, 1 << 40),
-                _number(request, "points", 0, POINTS_MAX),
-            ),
+            "/v1/timeline": lambda request: answers.timeline(*_steps(request)),
+            "/v1/work": lambda request: answers.work(*_steps(request)),
             "/v1/drain": lambda _request: self._orders.drain_state(),
         }
 
@@ -372,6 +369,11 @@ def _client_user(request: web.Request, named: str) -> str:
 def _selection(request: web.Request) -> Selection:
     tail = 0 if _number(request, "new", 0, 1) else _number(request, "tail", 0, TAIL_MAX) or None
     return Selection(tail=tail, since=_number(request, "since", 0, 1 << 40))
+
+
+def _steps(request: web.Request) -> tuple[int, int, int]:
+    since, until = (_number(request, name, 0, 1 << 40) for name in ("since", "until"))
+    return since, until, _number(request, "points", 0, POINTS_MAX)
 
 
 def _period(request: web.Request) -> tuple[int, int]:

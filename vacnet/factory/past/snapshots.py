@@ -21,8 +21,9 @@ from vacnet.api.answers import Machines, PastState, SpaceState
 from vacnet.api.positions import Positions
 from vacnet.api.space import MachineState
 from vacnet.api.timeline import Timeline, timeline_of
+from vacnet.api.work import WorkHistory, work_history_of
 from vacnet.factory.logs import log_event
-from vacnet.factory.past.timeline import condense, read_timeline
+from vacnet.factory.past.timeline import condense, read_timeline, read_work
 from vacnet.problems import Problem
 from vacnet.record.disk_full import disk_problem
 from vacnet.record.snapshots import Snapshot, SnapshotLog, interval_seconds
@@ -33,6 +34,8 @@ FIRST_SECONDS = 1.0
 """The time from the start to the first snapshot. By then the first peers have been heard."""
 CONDENSE_SECONDS = 300.0
 """How often new snapshots are added to the timeline if nobody asks for it."""
+ASKING_FACTORIES_MAX = 100
+"""In a larger space, too many factories would ask the one that has a trouble."""
 
 
 class SnapshotContent(msgspec.Struct, frozen=True, array_like=True):
@@ -45,7 +48,7 @@ class SnapshotContent(msgspec.Struct, frozen=True, array_like=True):
 class SnapshotSource(Protocol):
     """The source of snapshots: the factory's current state."""
 
-    async def space(self) -> SpaceState: ...
+    async def space(self, *, in_words: bool = False) -> SpaceState: ...
 
     async def machines(self, ended: int) -> Machines: ...
 
@@ -62,6 +65,7 @@ class Snapshots:
         self._task: asyncio.Task[None] | None = None
         self._timeline_lock = asyncio.Lock()  # however many ask, the timeline takes one thread
         self._last_error = ""
+        self._troubles: set[tuple[str, str]] = set()
         try:
             self._log = SnapshotLog(state_directory / FILE)
         except (OSError, sqlite3.Error) as error:
@@ -126,6 +130,18 @@ class Snapshots:
         async with self._timeline_lock:
             return await asyncio.to_thread(read_timeline, self._log, since, until, points, now)
 
+    async def work(self, since: float, until: float, points: int, now: float) -> WorkHistory:
+        """Return the work between two times (Unix seconds).
+
+        Raises:
+            sqlite3.Error: the file cannot be read.
+        """
+        if self._log is None:
+            return work_history_of((), since, until, points)
+        await self._condense(self._log)
+        async with self._timeline_lock:
+            return await asyncio.to_thread(read_work, self._log, since, until, points, now)
+
     async def _condense(self, log: SnapshotLog) -> bool:
         """Add some snapshots to the timeline, and return whether more are left."""
         try:
@@ -141,7 +157,7 @@ class Snapshots:
         condense_in = 0.0
         while self._log is not None:
             try:
-                space = await source.space()
+                space = await self._space_of(source)
                 machines = await source.machines(0)
                 body = packed(SnapshotContent(space, machines.machines))
                 await asyncio.to_thread(self._log.add, space.time, body)
@@ -153,6 +169,15 @@ class Snapshots:
                 condense_in = 0.0 if await self._condense(self._log) else CONDENSE_SECONDS
             condense_in -= interval_seconds(size_bytes)
             await asyncio.sleep(interval_seconds(size_bytes))
+
+    async def _space_of(self, source: SnapshotSource) -> SpaceState:
+        """Return the space. A trouble that is new is asked about once, so that its cause is stored."""
+        space = await source.space()
+        known = self._troubles
+        self._troubles = {(one.name, one.target) for one in space.troubles or () if not one.said_by}
+        if self._troubles <= known or len(space.factories) > ASKING_FACTORIES_MAX:
+            return space
+        return await source.space(in_words=True)
 
     def _report(self, error: Exception) -> None:
         self._warn([_explain_error(error).about(f"the dashboard's history cannot be saved in {FILE}")])
