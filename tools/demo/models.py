@@ -171,7 +171,8 @@ LEFT_OUT = re.compile(
 
 def _archive() -> bytes:
     """Return the image's root file system."""
-    python, library = Path(sys.executable).resolve(), Path(sysconfig.get_path("stdlib"))
+    python = Path(sys.executable).resolve()
+    library = Path(sysconfig.get_path("stdlib")).resolve()  # Python looks for it beside its own file
     try:
         programs = {name: _program(Path(name).name) for name in PROGRAMS}
         modules = [path for path in library.glob("lib-dynload/*.so") if not LEFT_OUT.search(str(path))]
