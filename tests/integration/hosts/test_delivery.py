@@ -20,6 +20,11 @@ def list_peers(host, peers):
     host.write(f"{CONFIG}/peers.toml", f"peers = {json.dumps([one.name for one in peers])}\n")
 
 
+def is_listed(peer, host):
+    peers = json.loads(host.shell("vacnet peers list --json"))["peers"]
+    return any(one["configured"] and one["name"] == peer.name for one in peers)
+
+
 def start_site(site):
     for host in site.hosts:
         list_peers(host, site.hosts)
@@ -60,6 +65,8 @@ def test_only_an_approved_host_without_an_edit_and_with_a_login_catches_up():
         good, unapproved, edited, locked = away
         start_site(site)
         list_peers(deliverer, (first, good, edited, locked))
+        # If it read that edit only once the host is off, the factory would remove the host from the space.
+        until(lambda: not is_listed(unapproved, deliverer), SECONDS, "the list is read", poll_seconds=1)
         set_version(edited, 7)
         log = start_delivering(deliverer)
         switch_off(site, away)
