@@ -58,6 +58,7 @@ class Told(MachineManager):
     def __init__(self, **given: Any) -> None:
         reconcile.POLL_SECONDS, manager.CHECK_SECONDS, workers.RETRY_SECONDS = 1.0, 0.2, 0.2
         super().__init__(**{**given, "on_step": self._on_step})
+        self._its_record = given["record"]
         self._passed: Counter[str] = Counter()
         self._waiting: set[asyncio.Task[None]] = set()
 
@@ -80,6 +81,8 @@ class Told(MachineManager):
                 self._waiting.add(
                     asyncio.create_task(self._do_when_ready(act.removesuffix(WHEN_READY), spec))
                 )
+            elif act == "remove when recorded":
+                self._waiting.add(asyncio.create_task(self._remove_when_recorded(spec)))
             else:
                 self._do(act, spec)
 
@@ -96,6 +99,12 @@ class Told(MachineManager):
             self.ask_to_leave(AskToLeave(spec.uuid, boot_seconds(), "", REASON))
         elif act == "remove":
             remove(spec.directory)
+
+    async def _remove_when_recorded(self, spec: Spec) -> None:
+        """A start is recorded lazily. Before that, a machine that its engine loses leaves no trace."""
+        while (await self._its_record.machine(spec.id)).state != "running":  # noqa: ASYNC110 (a thread writes it)
+            await asyncio.sleep(0.02)
+        remove(spec.directory)
 
     async def _do_when_ready(self, act: str, spec: Spec) -> None:
         while not (spec.directory / "joboutputs" / "ready").exists():  # noqa: ASYNC110 (another process makes it)

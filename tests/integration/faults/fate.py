@@ -25,7 +25,8 @@ class Fate(msgspec.Struct, frozen=True, kw_only=True):
     """The kill comes so much later, in the midst of whatever is done then."""
     acts: Mapping[str, str] = {}
     """By point, what its first passing does: `stop [as spare]`, `ask to leave`, `prove`, `lower` or `remove`;
-    with `when ready`, only once the payload says so."""
+    with `when ready`, only once the payload says so. `remove when recorded` waits for the record of the
+    start."""
     away: Mapping[str, int] = {}
     """Call of the engine (`start`, `stop`, `list_machines`) to how many of the first ones fail."""
     driver: str = "ProcessDriver"

@@ -82,7 +82,7 @@ STORIES: Mapping[str, Story] = MappingProxyType(
         "running-leave": Story(acts={RUNS: "ask to leave when ready"}, payload="stays"),
         "running-stop": Story(acts=_STOPPED),
         "running-over": Story(crowd=True, ends=True),
-        "running-gone": Story(acts={RUNS: "remove"}),
+        "running-gone": Story(acts={RUNS: "remove when recorded"}),
         "stopping-next": Story(acts=_STOPPED),
         "stopping-found": Story(acts=_STOPPED, away={"stop": 1}),
         "stopping-proved": Story(acts={RUNS: "stop when ready"}, payload="farewell"),
