@@ -48,7 +48,8 @@ class OwnWork(msgspec.Struct):
 
     def read(self, machine: OwnMachine, reading: Reading, now: float, *, is_adopted: bool) -> None:
         """Count what a machine has done since its last reading. An adopted one has a past that is unknown."""
-        first = _Last(now, None, reading.jobs) if is_adopted else _Last(machine.started_at or now)
+        started_at = now if machine.started_at is None else machine.started_at
+        first = _Last(now, None, reading.jobs) if is_adopted else _Last(started_at)
         last = self._last.setdefault(machine.uuid, first)
         if reading.cpu_seconds is not None:
             if last.cpu_seconds is not None and now > last.at:

@@ -59,7 +59,7 @@ class SpaceTotals(msgspec.Struct):
     def _follow_host(self, last: Work | None, work: Work, now: float) -> None:
         if last is None:
             if work.succeeded or work.failed or work.unjudged:
-                self.joined_at = now
+                self._join(now)
         elif new := _increase(last, work):
             self._add(new, now)
         else:  # its factory has restarted
@@ -70,9 +70,14 @@ class SpaceTotals(msgspec.Struct):
         last = self._of_queue
         self._of_queue = counts
         if last is None:
-            self.joined_at = now
+            self._join(now)
         else:
             self._add(_increase(last, counts) or WorkTotals(misses=1), now)
+
+    def _join(self, now: float) -> None:
+        """Some of the jobs that were counted before may be new."""
+        self.joined_at = now
+        self.totals = replace(self.totals, misses=self.totals.misses + 1)
 
     def _add(self, new: WorkTotals, now: float) -> None:
         sums = (one + other for one, other in zip(astuple(self.totals), astuple(new), strict=True))

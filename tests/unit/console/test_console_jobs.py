@@ -6,18 +6,19 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.simulation.test_worker_activity import deaf_site, site
-from tests.support.answer_builders import NOW, drawn, make_factory, make_machine, make_view
+from tests.support.answer_builders import NOW, drawn, make_factory, make_machine, make_target, make_view
 from tests.support.job_scenes import TARGETS, WORKERS
 from tests.unit.console.dashboard.screens import opened
 from tests.unit.console.dashboard.sources import FakeSource
 from tests.unit.console.test_console_queues import observed, targets
 from tools.pages.sites import OVERLOADED, SILENT, Site, SiteSource
-from vacnet.api.workers import JobRates
+from tools.waiting import eventually
+from vacnet.api.workers import CpuUse, JobRates
 from vacnet.console.jobs import done_column, job_cells, job_facts
 from vacnet.console.machine_details import details_view
 from vacnet.console.machines import machines_view
 from vacnet.console.space import space_view
-from vacnet.console.targets import targets_view
+from vacnet.console.targets import now_cell, pipe_facts, targets_view
 from vacnet.view.space import with_marks
 
 SPACE = make_view([make_factory("vac01.example.org", itself=True)], TARGETS)
@@ -90,6 +91,27 @@ def test_only_jobs_that_have_succeeded_are_called_done(rates, title, text, line)
     assert column.title == title
     assert job_cells(target)[column.key].text == text
     assert sums(target) == line
+
+
+def test_each_pipe_has_its_totals_and_pilots_without_cpu_time_are_pointed_out():
+    def pilots(name, pipe, processors, efficiency, low_seconds=0.0):
+        cpu = CpuUse(efficiency=efficiency, processors=processors, low_seconds=low_seconds)
+        return make_target(name, pipe=pipe, processors=processors, due=8, cpu=cpu)
+
+    targets = pilots("lhcb-mc", "lhcb", 6, 1.0), pilots("lhcb-user", "lhcb", 2, 0.0, 3600), TARGETS[0]
+    assert [one.text for one in pipe_facts(targets)] == ["Pipes: lhcb has 8, due 16, cpu 75%"]
+    assert now_cell(targets[1]).text == "almost no CPU for 1h00m"
+    assert "CPU" not in now_cell(pilots("young", "", 2, 0.0, 3599)).text
+
+
+@pytest.mark.medium
+async def test_one_key_goes_through_all_plots():
+    titles = ("processors really used", "jobs done per hour", "jobs failed per hour", "jobs waiting")
+    async with opened(FakeSource(state=SPACE), overview=True, size=(120, 50)) as shown:
+        for title in titles:
+            await shown.press("v")
+            await eventually(lambda title=title: f"{title}, last" in shown.text)
+        assert "(as seen here)" in await shown.press("v")
 
 
 def test_tasks_that_workers_have_prefetched_are_shown():

@@ -8,8 +8,9 @@ from itertools import islice
 from msgspec.structs import replace
 
 from vacnet.api.answers import SpaceState
+from vacnet.api.causes import Cause, causes_of
 from vacnet.api.incidents import Incident, IncidentKind
-from vacnet.api.space import FactoryState, TargetState, Trouble
+from vacnet.api.space import FactoryState, TargetState
 from vacnet.api.status import Status
 from vacnet.gossip.liveness import Liveness
 
@@ -81,9 +82,9 @@ def _present(before: SpaceState, after: SpaceState) -> Iterator[tuple[str, Incid
             yield f"deployment {target.name} {target.version} {target.restarts}", deployment
         if backlog := _backlog(target, now):
             yield f"backlog {target.name}", backlog
-    for trouble in after.troubles or ():
-        if trouble.status != Status.OK.name:
-            yield f"warning {trouble.name} {trouble.target}", _warning(trouble, now)
+    for cause in causes_of(one for one in after.troubles or () if one.status != Status.OK.name):
+        about = cause.trouble.problems[0].text if cause.is_outage else cause.trouble.target
+        yield f"warning {cause.trouble.name} {about}", _warning(cause, now)
     for host in after.factories:
         if not host.is_live:
             yield f"absence {host.name}", _absence(host, now)
@@ -117,13 +118,14 @@ def _backlog(target: TargetState, now: float) -> Incident | None:
     )
 
 
-def _warning(trouble: Trouble, now: float) -> Incident:
+def _warning(cause: Cause, now: float) -> Incident:
+    trouble = cause.trouble
     return Incident(
         kind=IncidentKind.WARNING,
         began=now - trouble.seconds,
         text=trouble.problems[0].text[:TEXT_CHARACTERS_MAX],
         factories=trouble.factories[:NAMES_MAX],
-        targets=(trouble.target,) if trouble.target else (),
+        targets=cause.targets[:NAMES_MAX],
     )
 
 
