@@ -88,7 +88,7 @@ class _Replay(ABC):
 
 
 class _Celery(_Replay):
-    """Tasks are acknowledged when they end, which leaves more for the factories to read."""
+    """Workers with `-E`. Tasks are acknowledged when they end, which leaves more for the factories to read."""
 
     CHANNEL = "/0.celeryev/worker.heartbeat"
     TASKS = "/0.celeryev/task.multi"
@@ -98,8 +98,6 @@ class _Celery(_Replay):
         app.submit()
         self._task = json.loads(client.lindex("celery", 0))
         self._events: list[dict[str, Any]] = []
-        self._messages: list[list[str]] = [[]] * WORKERS
-        """What each worker publishes about each task."""
         with client.pubsub(ignore_subscribe_messages=True) as listener:
             listener.subscribe(self.CHANNEL, self.TASKS)
             worker, self._heartbeat = app.start_worker("-E"), {}
@@ -111,11 +109,9 @@ class _Celery(_Replay):
                 else:
                     self._heartbeat = body
         kill(worker)
-
-    def send_events(self) -> None:
-        """Act as with `-E` from now on. Each event has its own message, which is the worst case."""
         names = ({"hostname": f"celery@{host}"} for host in self._hosts)
         self._messages = [[self._message([one | name], name) for one in self._events] for name in names]
+        """What each worker publishes about each task: at worst, a message for each event."""
 
     def _message(self, body: object, name: dict[str, str]) -> str:
         encoded = base64.b64encode(json.dumps(body).encode()).decode()
@@ -194,13 +190,15 @@ def _measure_kind(site: Site, kind: str, make: type[_Celery | _Rq], seconds: flo
         replay, floor = make(client, hosts, Application(site, kind, url)), None
         for jobs in (FEW_JOBS, MANY_JOBS):
             replay.run(jobs, SETTLE_SECONDS)
-            before = _used(site)
+            before, sent = _used(site), _sent_megabytes(client)
             replay.run(jobs, seconds)
             cpu, gossip, took = _rates(site, before)
             case = f"{kind}, {jobs} jobs a second"
             yield Figure(f"{case}: replayed", jobs * seconds / took, "jobs a second")
             yield Figure(f"{case}: CPU", cpu, "% of a core", CPU_PERCENT_MAX, "the busiest factory")
             yield Figure(f"{case}: gossip", gossip, "B/s", floor and GOSSIP_RATIO_MAX, "all factories", floor)
+            sent = (_sent_megabytes(client) - sent) / took
+            yield Figure(f"{case}: sent by Redis", sent, "MB/s", None, "for each factory")
             floor = gossip
         unseen = sum(one.jobs_done is None for one in site.machines())
         yield Figure(f"{kind}: machines without a report", unseen, "", 0)
@@ -212,19 +210,22 @@ def _measure_kind(site: Site, kind: str, make: type[_Celery | _Rq], seconds: flo
 
 def _measure_events(site: Site, client: Any, replay: _Celery, seconds: float) -> Iterator[Figure]:
     replay.run(MANY_JOBS, SETTLE_SECONDS)
-    memory = [pss_mib(one.pid) for one in site.factories]
-    replay.send_events()
-    before, sent = _used(site), client.info()["total_net_output_bytes"]
+    before, sent = _used(site), _sent_megabytes(client)
     replay.run(MANY_JOBS, seconds)
     cpu, _, took = _rates(site, before)
     case, ((_, readers),) = "celery -E in a rollout", client.pubsub_numsub(replay.TASKS)
-    sent = (client.info()["total_net_output_bytes"] - sent) / took / FACTORIES / 1e6
-    more = max(pss_mib(one.pid) - then for one, then in zip(site.factories, memory, strict=True))
+    sent = (_sent_megabytes(client) - sent) / took
     yield Figure(f"{case}: replayed", MANY_JOBS * seconds / took, "jobs a second")
     yield Figure(f"{case}: factories that read no events", max(0, FACTORIES - readers), "", 0)
     yield Figure(f"{case}: sent by Redis", sent, "MB/s", None, "for each factory")
     yield Figure(f"{case}: CPU", cpu, "% of a core", CPU_PERCENT_MAX, "the busiest factory")
-    yield Figure(f"{case}: more memory", more, "MiB", None, "the factory that grew most")
+    memory = max(pss_mib(one.pid) for one in site.factories)
+    yield Figure(f"{case}: memory", memory, "MiB", None, "the largest factory")
+
+
+def _sent_megabytes(client: Any) -> float:
+    """Return what Redis has sent so far, for each factory."""
+    return client.info()["total_net_output_bytes"] / FACTORIES / 1e6
 
 
 _Used = tuple[float, list[float], float]
