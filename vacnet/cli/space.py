@@ -42,6 +42,8 @@ if TYPE_CHECKING:
 PACE = 10.0
 PACE_MAX = 3600.0
 WEB_PORT = 8884
+PROGRAM = (sys.executable, "-P", "-c", "from vacnet.cli import main; main()")
+"""Runs this vacnet again. With -P, it imports nothing from the current directory."""
 DASHBOARD_ANSWER_SECONDS = 2.0
 """After this long the dashboard says that the factory does not answer, and keeps trying."""
 
@@ -94,7 +96,7 @@ def space(
     Args:
         once: Print the current state once, even in a terminal.
         until: Wait for this state (see above), and then print the space once. Progress is reported on stderr.
-        write: Allow hold, drain and stop commands in the dashboard, which is otherwise read-only.
+        write: Allow hold, restart, drain and stop in the dashboard, which is otherwise read-only.
         simulate: Show a simulation of this scenario instead of the real space.
         pace: Simulated seconds per real second [default: 10].
         web: Serve the dashboard to browsers until you press Ctrl-C.
@@ -251,6 +253,7 @@ def open_dashboard(
         who=author(by_ssh=True),
         reach=reach,
         asked=factory_options,
+        program=() if observes or clock else PROGRAM,
         past_moment=lambda text: output.parse_time(text, datetime.now().astimezone(), past=True),
     )
     dashboard = Dashboard(source, first, dashboard_options)

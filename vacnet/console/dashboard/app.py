@@ -22,6 +22,7 @@ from vacnet.console.dashboard.data import MachinesAnswer, Scope, SpaceSource
 from vacnet.console.dashboard.orders import OrderingScreen
 from vacnet.console.dashboard.pane import OVERVIEW, LinePopup, Pane
 from vacnet.console.needs import OF_TARGETS, SIGNS
+from vacnet.console.why_space import survey_of
 
 ENDED_SHOWN = 50
 PRIORITY_KEYS = ("tab", "shift+tab", "slash")
@@ -266,13 +267,13 @@ class Dashboard(OrderingScreen):
     def _why_text(self, target: str, host: str, width: int, *, full: bool) -> str:
         source = self.source
         state = self.snapshot.space
-        found = (
-            source.why_of(host, target) if host and isinstance(source, SpaceSource) else source.why(target)
-        ).why
+        asks = source.why_of if isinstance(source, SpaceSource) else None
+        found = (asks(host, target) if host and asks else source.why(target)).why
         if full:
             return why.proof(found, width)
         last = why_answer.last_bad_machine(state, target, self.source.machines_of)
-        return why_answer.answer(found, width, state, last=last)
+        survey = survey_of(found, asks) if asks and not host else None
+        return why_answer.answer(found, width, state, last=last, survey=survey)
 
     def _popup_width(self) -> int:
         return max(40, self.size.width - 4)

@@ -8,13 +8,16 @@ Otherwise the dashboard shows the command to run instead, quoted so that it can 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from typing import cast
 
 import msgspec
 
 from vacnet.api.answers import DrainOrder, DrainState, HoldOrder, StopOrder
+from vacnet.api.client import Client
 from vacnet.api.space import FactoryState, MachineState, TargetState
-from vacnet.console import orders
+from vacnet.console import orders, rollouts
+from vacnet.console.dashboard import consequences
 from vacnet.console.dashboard.data import Source
 
 
@@ -62,14 +65,30 @@ def hold(target: TargetState, here: str, who: str) -> AdminOrder:
         consequence=(
             f"This target can start machines again{', except on hosts where it is still held' * in_space}."
             if is_held
-            else f"This target will not start new machines on {here}; running machines continue."
+            else consequences.of_hold(target, here)
         ),
         arguments=("vacnet", "target", verb, target.name, *option),
         give=give,
     )
 
 
-def drain(factory: FactoryState, who: str) -> AdminOrder:
+def restart(target: TargetState, who: str) -> AdminOrder:
+    """Return the order that replaces a target's workers on all hosts."""
+
+    def give(source: Source, _reason: str) -> str:
+        client = cast("Client", source)  # other sources get no orders
+        return rollouts.restarted(client.restart(target.name, who))
+
+    return AdminOrder(
+        title=f"Restart {target.name} on all hosts",
+        consequence=consequences.of_restart(target),
+        arguments=("vacnet", "target", "restart", target.name),
+        needs_reason=False,
+        give=give,
+    )
+
+
+def drain(factory: FactoryState, who: str, targets: Iterable[TargetState]) -> AdminOrder:
     """Return the order that drains a factory or, if it is draining, ends the drain."""
     if order_in_force(factory) == "drain":
         return AdminOrder(
@@ -82,7 +101,7 @@ def drain(factory: FactoryState, who: str) -> AdminOrder:
         )
     return AdminOrder(
         title=f"Drain {factory.name}",
-        consequence="No more machines will start; running machines will finish.",
+        consequence=consequences.of_drain(factory, targets),
         arguments=("vacnet", "drain"),
         where=factory.name,
         give=lambda source, reason: orders.drained(source.drain(DrainOrder(reason=reason, who=who))),
@@ -101,10 +120,7 @@ def stop(machine: MachineState, who: str) -> AdminOrder:
 
     return AdminOrder(
         title=f"Stop {machine.name}",
-        consequence=(
-            "The machine will be asked to stop, then killed if still running after its grace period. "
-            "This does not count as a failure."
-        ),
+        consequence=consequences.of_stop(machine),
         arguments=("vacnet", "stop", machine.id),
         where=machine.factory,
         give=give,
@@ -164,12 +180,14 @@ KEYS = (
     KeyBinding("w", "w", "why", "show why a target's machines do or do not start", "w why"),
     KeyBinding("W", "W", "why(True)", "show why, with every number"),
     KeyBinding("l", "l", "log", "show the machine's console log", "l log", pane="machines"),
+    KeyBinding("l", "l", "log", "follow the output of the target's workers", "l logs", pane="targets",
+        past=False),
     KeyBinding("e", "e", "ended", "show or hide ended machines", "e ended", pane="machines"),
     KeyBinding("exclamation_mark", "!", "warnings", "show all that needs attention, in full", "! problems"),
     KeyBinding("y", "y", "raw", "show everything about the selected line as JSON"),
     KeyBinding("c", "c", "copy", "copy the name of the selected line", "c copy"),
     KeyBinding("z", "z", "freeze", "freeze or unfreeze the screen", "z freeze"),
-    KeyBinding("v", "v", "plot", "switch the plot: processors, CPU used, jobs done, failed, waiting",
+    KeyBinding("v", "v", "plot", "switch the plot: processors, CPU use, jobs done, failed, waiting",
         "v plot"),
     KeyBinding("left_square_bracket", "[", "step(-1)", "plot a longer period, up to 90 days", past=False),
     KeyBinding("right_square_bracket", "]", "step(1)", "plot a shorter period, down to 5 min", past=False),
@@ -182,8 +200,10 @@ KEYS = (
     KeyBinding("p", "p", "play", "play or pause the snapshots", "p play", past=True),
     KeyBinding("g", "g", "go", "go to a time: 03:10, 2026-11-24T03:10, or 2h for two hours ago", "g go to",
         past=True),
-    KeyBinding("h", "h", "hold", "hold (no new machines) or release the target", "h hold", pane="targets",
+    KeyBinding("h", "h", "hold", "hold the target on this host, or release it", "h hold", pane="targets",
         past=False, orders=True, undoing="h release"),
+    KeyBinding("r", "r", "restart", "restart the target on all hosts", "r restart", pane="targets",
+        past=False, orders=True),
     KeyBinding("d", "d", "drain", "drain or undrain the host", "d drain", pane="factories", past=False,
         orders=True, undoing="d undrain"),
     KeyBinding("x", "x", "stop", "stop the machine", "x stop", pane="machines", past=False, orders=True),

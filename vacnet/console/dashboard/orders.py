@@ -1,4 +1,4 @@
-"""The keys that reach into a host, this one or another: a machine's log, hold, drain and stop."""
+"""The keys that reach into a host, this one or another: logs, hold, restart, drain and stop."""
 
 from __future__ import annotations
 
@@ -11,20 +11,39 @@ from vacnet.api.space import FactoryState, MachineState, TargetState
 from vacnet.console import model
 from vacnet.console.dashboard import keys
 from vacnet.console.dashboard.data import Source
+from vacnet.console.dashboard.log_popup import LogPopup
 from vacnet.console.dashboard.pane import LinePopup, TextPopup
 from vacnet.console.dashboard.screen import SpaceScreen
 
 LOG_LINES = 500
+FOLLOW_LINES = 20
+"""How many earlier lines of each worker are shown."""
 
 
 class OrderingScreen(SpaceScreen):
     """Asks in a worker, and opens the answer when it arrives."""
 
     def action_log(self) -> None:
-        """Show the console log of the selected machine."""
-        machine = self.pane.listing.selected
-        if not isinstance(machine, MachineState) or self._is_simulated("its machines have no logs"):
+        """Follow the output of the selected target, or show the console log of the selected machine."""
+        item = self.pane.listing.selected
+        if item is None or self._is_simulated("its machines have no logs"):
             return
+        if isinstance(item, TargetState):
+            self._follow(item.name)
+        elif isinstance(item, MachineState):
+            self._show_log(item)
+
+    def _follow(self, target: str) -> None:
+        if not self.options.program:
+            command = shlex.join(("vacnet", "logs", "--target", target, "--space", "-f"))
+            self.open_text(f"output of {target}", _run_hint(command, self.snapshot.here))
+            return
+        hosts = ("--space",) if self.options.reach else ()
+        words = ("logs", f"--target={target}", *hosts, "--follow", f"--tail={FOLLOW_LINES}")
+        title = f"output of {target} on {'all hosts' if hosts else self.snapshot.here}"
+        self.push_screen(LogPopup(title, (*self.options.program, *words, *self.options.asked)))
+
+    def _show_log(self, machine: MachineState) -> None:
         if not self._can_reach(machine.factory):
             command = shlex.join(("vacnet", "logs", machine.id, "--factory", machine.factory, "-f"))
             self.open_text(f"log of {machine.name}", _run_hint(command))
@@ -43,11 +62,17 @@ class OrderingScreen(SpaceScreen):
         if isinstance(item, TargetState):
             self._order(keys.hold(item, self.snapshot.here, self.options.who))
 
+    def action_restart(self) -> None:
+        """Replace the workers of the selected target."""
+        item = self.pane.listing.selected
+        if isinstance(item, TargetState):
+            self._order(keys.restart(item, self.options.who))
+
     def action_drain(self) -> None:
         """Drain the selected factory, or end its drain."""
         item = self.pane.listing.selected
         if isinstance(item, FactoryState):
-            self._order(keys.drain(item, self.options.who))
+            self._order(keys.drain(item, self.options.who, self.snapshot.space.targets))
 
     def action_stop(self) -> None:
         item = self.pane.listing.selected
@@ -56,7 +81,7 @@ class OrderingScreen(SpaceScreen):
 
     def _order(self, order: keys.AdminOrder) -> None:
         """Ask for a reason and give the order, or show the command to run."""
-        if self._is_simulated("you cannot hold, drain or stop anything"):
+        if self._is_simulated("you cannot hold, restart, drain or stop anything"):
             return
         if not self._can_reach(order.where):
             self.open_text(

@@ -412,7 +412,7 @@ class LinePopup(ModalScreen[str | None]):
         """Ask for a line; `check` returns what is wrong with it, or an empty text."""
         super().__init__(classes="" if shows_line else "yes-or-no")
         self._title = clean(title)
-        self._prompt = prompt
+        self._prompt = clean(prompt)
         self._check = check
 
     def compose(self) -> ComposeResult:

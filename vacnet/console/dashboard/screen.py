@@ -120,6 +120,8 @@ class DashboardOptions(msgspec.Struct, frozen=True, kw_only=True):
     clock: Callable[[], float] = time.time
     asked: tuple[str, ...] = ()
     """Options that name this host's factory, for the commands that the dashboard suggests."""
+    program: tuple[str, ...] = ()
+    """The command line that runs vacnet, to follow logs. Empty if this host has no factory to ask."""
     past_moment: Callable[[str], float] = float
     """Parses a time in the past and returns Unix seconds; a ValueError says what is wrong."""
 

@@ -24,6 +24,7 @@ from vacnet.api.answers import (
 )
 from vacnet.api.client import ClientError
 from vacnet.api.history import EventState
+from vacnet.api.rollouts import RestartState
 from vacnet.api.rules import Decision, Reason
 
 HERE = "vac01.example.org"
@@ -165,6 +166,13 @@ class FakeSource:
         self.orders.append((machine, order))
         return Stopped(
             factory=HERE, time=NOW, name="vac01-00", id=machine, state="running", grace_seconds=30.0
+        )
+
+    def restart(self, target, who=""):
+        self._enter("restart")
+        self.orders.append(("restart", target, who))
+        return RestartState(
+            factory=HERE, time=NOW, target=target, number=1, is_replaced=True, hold="", too_old=(), absent=()
         )
 
     def hold(self, target, order):

@@ -2,6 +2,7 @@
 
 import itertools
 
+import msgspec
 import pytest
 from rich.cells import cell_len
 from textual.events import Key
@@ -68,7 +69,7 @@ def test_nothing_can_be_ordered_in_the_past(pane):
 
 
 def test_keys_that_give_orders_are_marked():
-    assert {key.name for key in dashboard_keys.KEYS if key.orders} == {"hold", "drain", "stop"}
+    assert {key.name for key in dashboard_keys.KEYS if key.orders} == {"hold", "restart", "drain", "stop"}
 
 
 def selected(shown):
@@ -381,3 +382,19 @@ async def test_w_on_a_host_asks_that_host():
     async with opened(Asking()) as shown:
         await shown.press("2", "down", "w")
     assert asked == ["vac02.example.org"]
+
+
+async def test_w_on_a_target_that_this_host_cannot_run_asks_another():
+    class Small(FakeSource):
+        space_machines = FakeSource.machines_of
+
+        def why(self, target):
+            state = super().why(target)
+            return msgspec.structs.replace(state, why=msgspec.structs.replace(state.why, too_large="no GPU"))
+
+        def why_of(self, factory, target):
+            state = super().why(target)
+            return msgspec.structs.replace(state, why=msgspec.structs.replace(state.why, factory=factory))
+
+    async with opened(Small()) as shown:
+        assert "lhcb-prod on vac02.example.org" in await shown.press("w")

@@ -88,6 +88,36 @@ async def test_taking_a_drain_back_needs_no_reason_but_a_yes():
         assert source.orders == [("undrain", "ops")]
 
 
+@pytest.mark.parametrize("write", [True, False])
+async def test_a_restart_needs_write_and_a_yes(*, write):
+    source = FakeSource()
+    async with opened(source, write=write) as shown:
+        text = await shown.press("r")
+        assert ("vacnet target restart lhcb-prod" in text) != write
+        await shown.press("escape")
+        assert source.orders == []
+        await shown.press("r", "enter")
+        assert source.orders == [("restart", "lhcb-prod", "ops")] * write
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [{"stays": True}, {}, {"spare": 2}, {"stays": True, "held_here": True}],
+    ids=["long-running", "pilots", "spares", "held"],
+)
+def test_a_dialog_says_what_happens_to_this_kind_of_machine(kind):
+    target = make_target("shop", **kind)
+    host = msgspec.structs.replace(scenes.VAC01, processors_by_target={"shop": 1})
+    elsewhere = make_target("other", stays=not target.stays)
+    orders = (
+        dashboard_keys.hold(target, HERE, "ops"),
+        dashboard_keys.restart(target, "ops"),
+        dashboard_keys.drain(host, "ops", (target, elsewhere)),
+        dashboard_keys.stop(make_machine(1, "shop", "running", stays=target.stays), "ops"),
+    )
+    wording.check([f"{order.title}: {order.consequence}" for order in orders])
+
+
 def test_undrain_reports_a_setting_that_still_drains():
     line = "[factory] draining = true"
 
@@ -95,7 +125,7 @@ def test_undrain_reports_a_setting_that_still_drains():
         def undrain(self, who=""):
             return msgspec.structs.replace(super().undrain(who), in_settings=line, setting=line)
 
-    text = dashboard_keys.drain(DRAINING_HERE.factories[0], "ops").give(Kept(), "")
+    text = dashboard_keys.drain(DRAINING_HERE.factories[0], "ops", ()).give(Kept(), "")
     assert line in text
 
 
