@@ -203,6 +203,10 @@ WORDS: Mapping[str, str] = {
     "health-command.bad": "A `health_command` has failed twice in a row.",
     "health-command.good": "Every `health_command` passes again. After repeated failures, it must first pass "
     "for ten minutes.",
+    "alert.sent": "`alert_command` has sent a message. `subject` is its first line.",
+    "alert.failed": "The check for alerts has failed. Please report this as a bug in vacnet.",
+    "alerts.bad": "`alert_command` has failed.",
+    "alerts.good": "`alert_command` has succeeded again, or was edited.",
     "crashes.bad": "The host has crashed or lost power several times in a row.",
     "crashes.good": "The host has run for six hours without a crash.",
     "drift.bad": "This host has missed a push, or its files or images differ from those of other hosts.",

@@ -13,7 +13,7 @@ from types import ModuleType
 from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet import problems
 from vacnet.accounting import report, sums
-from vacnet.api import answers, evidence, past_share, rollouts, rules, shortage, space, why, workers
+from vacnet.api import answers, events, evidence, past_share, rollouts, rules, shortage, space, why, workers
 from vacnet.api import history as api_history
 from vacnet.cli import accounting, config, gossip, key, logs, pipe, target_logs
 from vacnet.cli import health as cli_health
@@ -31,6 +31,7 @@ from vacnet.site import rotate
 SOURCES = (
     answers,
     space,
+    events,
     evidence,
     rollouts,
     past_share,
@@ -92,10 +93,12 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("target restart", "RestartState"),
     ("target restart --wait", "SpaceRollout"),
     ("events", "EventLine"),
+    ("events --space", "HostEvent"),
     ("logs", "EventLine"),
     ("logs MACHINE", "LogLine"),
     ("logs --target TARGET", "WorkerLine"),
     ("health", "HealthReport"),
+    ("alert test", "AlertSent"),
     ("doctor", "Diagnosis"),
     ("support", "ArchiveMade"),
     ("peers check", "PeerCheck"),

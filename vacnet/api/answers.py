@@ -75,6 +75,8 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
     words: str
     problem: Problem | None = None
     """`words` in parts; None: the factory is an older version."""
+    target: str = ""
+    """Empty if it is not about one target, or the factory is an older version."""
 
 
 class ReportedCondition(msgspec.Struct, frozen=True):
@@ -133,6 +135,8 @@ class Health(Response, frozen=True, kw_only=True):
     """The part of `words` that is not `trouble`: why the settings allow no machine to start."""
     trouble: str = ""
     """Why the record cannot be written; empty: it can."""
+    trouble_code: str = ""
+    """The code of `trouble`, such as `disk.full`."""
     conditions: tuple[Condition, ...] = ()
     numbers: HealthNumbers | None = None
     """None: the factory is an older version."""
@@ -339,6 +343,10 @@ class WakeState(Response, frozen=True, kw_only=True):
     """The hold on this host, which waking does not end. Empty if there is none."""
     space: str
     """The space-wide hold."""
+
+
+class AlertSent(Response, frozen=True, kw_only=True):
+    """The response to `POST /v1/alerts/test`, which needs no body: `alert_command` has succeeded."""
 
 
 class Flaw(msgspec.Struct, frozen=True, kw_only=True):

@@ -26,6 +26,7 @@ from vacnet.api.accounting import ASKING_SECONDS, SpaceAccounting
 from vacnet.api.answers import (
     SCHEMA,
     Accounting,
+    AlertSent,
     DecisionState,
     DrainOrder,
     DrainState,
@@ -55,6 +56,7 @@ from vacnet.api.answers import (
     WorkState,
 )
 from vacnet.api.deliveries import Deliveries
+from vacnet.api.events import EventQuery, SpaceEvents
 from vacnet.api.output import Output, decode_output
 from vacnet.api.rollouts import RestartOrder, RestartState, SpaceRollout
 from vacnet.api.screen import Screen
@@ -67,6 +69,7 @@ from vacnet.problems import Problem, ProblemError
 ANSWER_BYTES_MAX = 64 << 20
 """Far more than any factory sends: 10,000 machines and a thousand factories take 10 MB."""
 
+ALERTING_SECONDS = 70.0
 SPACE_ANSWER_SECONDS = 30.0
 """Longer than a factory waits for the answers of all others."""
 
@@ -133,6 +136,16 @@ class Client:
     def space_machines(self, ended: int = 0) -> SpaceMachines:
         """Return the machines of all live factories, with the last `ended` ones of each."""
         return self._patient().ask(_with_query("/v1/space/machines", {"ended": ended}), None, SpaceMachines)
+
+    def space_events(self, query: EventQuery) -> SpaceEvents:
+        """Return the newest events of all live factories."""
+        path = f"/v1/space/events?{urlencode({'query': msgspec.json.encode(query)})}"
+        return self._patient().ask(path, None, SpaceEvents)
+
+    def send_test_alert(self) -> AlertSent:
+        """Have the factory run its `alert_command`, which may first have to finish a real alert."""
+        client = Client(self.socket_path, self.timeout_seconds + ALERTING_SECONDS)
+        return client.ask("/v1/alerts/test", b"", AlertSent)
 
     def factories_with(self, machine: str) -> FactoriesWith:
         """Return the other factories that have a machine with this name or id."""

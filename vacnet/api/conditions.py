@@ -56,6 +56,7 @@ class Topic(enum.StrEnum):
     FLAVORS = "flavors"
     DRIFT = "drift"
     ROLLOUT = "rollout"
+    ALERTS = "alerts"
     RESTART = "restart"
     """Edited settings wait for a restart. This is shown, but is no condition."""
 
@@ -178,6 +179,8 @@ FACTORY_STABLE_SECONDS = 3600.0
 """After this time without a failure, the factory counts as healthy."""
 EPILOG_SECONDS = 86_400.0
 """How long an epilog is tried again: longer than a server is down overnight."""
+ALERT_SECONDS = 60.0
+"""How long a problem must last to cause an alert, and the least time between two alerts."""
 NOT_HERE_EXIT = 75
 """The exit code by which a `health_command` says "not here, not now": EX_TEMPFAIL of sysexits.h."""
 FAILURES_MIN = 5
@@ -383,6 +386,9 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
         Status.WARNING,
         "a `health_command` fails, so no machines will start (of its target, if it has one); "
         f"exit code {NOT_HERE_EXIT} does not count as a failure",
+    ),
+    Topic.ALERTS: ConditionKind(
+        Status.WARNING, "`alert_command` has failed; the warning ends when it succeeds or is edited"
     ),
     Topic.ACCOUNTING: ConditionKind(
         Status.WARNING, "accounting files lack a benchmark score, or cannot be written (vacnet will retry)"

@@ -169,12 +169,13 @@ SECTIONS = {
             "health:health",
             "Report the health of this host or all hosts in one line, for monitoring systems like Nagios.",
         ),
+        "alert": ("alert:app", "Test the command that tells you of problems."),
         "doctor": (
             "checks.doctor:doctor",
             "Check this host, its factory and its peers, and explain how to fix each problem.",
         ),
         "events": (
-            "logs:events",
+            "events:events",
             "Show the events of a factory, such as started workers, changed settings and warnings.",
         ),
         "history": ("history:history", "Summarise how this host's workers ended, and how long they ran."),

@@ -51,6 +51,8 @@ class HealthFinding(msgspec.Struct, frozen=True, kw_only=True):
     """The code of the problem, such as `peers.silent`, for use by programs."""
     factories: tuple[str, ...] = ()
     """With `--space`, all factories that have this problem."""
+    target: str = ""
+    """Empty if the problem is not about one target."""
 
 
 class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -157,6 +159,7 @@ def _print(result: Assessment, *, as_json: bool, in_ascii: bool) -> None:
             status=one.status.name,
             name=one.name,
             words=str(one.problem),
+            target=one.target,
             code=one.problem.code,
             factories=one.factories,
         )

@@ -197,6 +197,9 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     health_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
     """A program that checks this host. No machines start while it fails. Exit code 75 has the same effect,
     but causes no warning."""
+    alert_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
+    """A program that [tells you](../operating/monitoring.md) of problems anywhere in the space. It gets the
+    message on standard input."""
     output_to_journal: Annotated[bool, Setting(boolean())] = False
     """Also sends the output of all machines [to systemd's journal](../operating/logs.md#to-the-journal)."""
     machine_name_pattern: Annotated[str, Setting(patterns.MACHINE_NAME)] = "{host}-{number:02d}{domain}"

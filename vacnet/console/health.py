@@ -108,7 +108,7 @@ def judge(health: Health, thresholds: Thresholds) -> Assessment:
     return Assessment(
         status=findings[0].status if findings else Status.OK,
         findings=findings,
-        messages=tuple(map(_message, rated_causes(_as_trouble(one, health.factory) for one in findings))),
+        messages=tuple(map(_message, rated_causes(_as_trouble(one, health) for one in findings))),
         summary=_summary(health),
         performance=_performance(health, thresholds),
     )
@@ -121,15 +121,18 @@ def rated_causes(troubles: Iterable[Trouble]) -> list[Cause]:
     return [*bad, *causes_of(one for one in rated if one.status == Status.OK.name)]
 
 
-def _as_trouble(finding: Finding, factory: str) -> Trouble:
+def _as_trouble(finding: Finding, health: Health) -> Trouble:
+    problem = finding.problem
+    if finding.name == HostCondition.RECORD:  # its code in the JSON is the same for every cause
+        problem = msgspec.structs.replace(problem, code=health.trouble_code)
     return Trouble(
         name=finding.name,
         target=finding.target,
         status=finding.status.name,
-        factories=(factory,),
-        said_by=factory,
+        factories=(health.factory,),
+        said_by=health.factory,
         seconds=0.0,
-        problems=(finding.problem,),
+        problems=(problem,),
     )
 
 
@@ -147,17 +150,18 @@ def unanswered(status: Status, problem: Problem) -> Assessment:
 def _conditions(health: Health, thresholds: Thresholds) -> Iterator[Finding]:
     # Older factories send no codes, and send their restrictions only joined with the record's trouble.
     joined = [Problem("health.restricted", health.words)] if health.words != health.trouble else []
-    problems: list[tuple[str, Problem]] = [
-        (HostCondition.RESTRICTED, problem) for problem in health.restrictions or joined
+    problems: list[tuple[str, str, Problem]] = [
+        (HostCondition.RESTRICTED, "", problem) for problem in health.restrictions or joined
     ]
     if health.trouble:
-        problems.append((HostCondition.RECORD, Problem("health.record", health.trouble)))
+        problems.append((HostCondition.RECORD, "", Problem("health.record", health.trouble)))
     problems += [
-        (one.name, one.problem or Problem(f"health.{one.name}", one.words)) for one in health.conditions
+        (one.name, one.target, one.problem or Problem(f"health.{one.name}", one.words))
+        for one in health.conditions
     ]
-    for name, problem in problems:
+    for name, target, problem in problems:
         if problem.text:
-            yield Finding(thresholds.severities.get(name, Status.WARNING), name, problem)
+            yield Finding(thresholds.severities.get(name, Status.WARNING), name, problem, target=target)
 
 
 def _absent(numbers: HealthNumbers) -> int:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from vacnet import quantities
 from vacnet.api.answers import Machines, SpaceMachines
+from vacnet.api.events import SpaceEvents
 from vacnet.api.history import EventState
 from vacnet.api.space import MachineState, WorkerHealth
 from vacnet.api.workers import WorkerState
@@ -74,7 +75,11 @@ WORKER_DROPS = {
     )
 }
 """The columns of a list of workers whose jobs or health are known, the most important first."""
-WHY_MISSING = {"remote.silent": "silent", "remote.too-much": "too many machines; use --factory"}
+WHY_MISSING = {
+    "remote.silent": "silent",
+    "remote.too-old": "an older release; use --factory",
+    "remote.too-much": "too many machines; use --factory",
+}
 LEAVING = "leaving"
 OUTDATED = "outdated"
 STATES: Mapping[str, Tone] = {
@@ -175,8 +180,8 @@ def _worker_counts(machines: Sequence[MachineState]) -> list[Cell]:
     return [cell(f"({words})")] if words else []
 
 
-def missing_hosts(state: SpaceMachines, domain: str) -> list[str]:
-    """Return which hosts' machines are not listed, and why."""
+def missing_hosts(state: SpaceMachines | SpaceEvents, domain: str) -> list[str]:
+    """Return which hosts' machines or events are not listed, and why."""
     alike: dict[str, list[str]] = {}
     for name, code in state.missing.items():
         alike.setdefault(WHY_MISSING.get(code, "no response"), []).append(short_name(name, domain))
@@ -330,6 +335,26 @@ def event_line(event: EventState) -> Cell:
             Span(f" {event_fields(event)}"),
         )
     )
+
+
+def host_event_lines(found: SpaceEvents) -> Iterator[Cell]:
+    """Yield the line of each event, with its host after the time."""
+    hosts = {one.factory for one in found.events}
+    domain = common_domain(hosts)
+    names = {host: model.clean(short_name(host, domain)) for host in hosts}
+    width = max(map(len, names.values()), default=0)
+    for one in found.events:
+        when, *rest = event_line(one.event).spans
+        yield Cell((when, Span(f"{names[one.factory]:{width}} "), *rest))
+
+
+def missing_events(found: SpaceEvents) -> list[str]:
+    """Return which events are not listed, and why."""
+    notes = missing_hosts(found, "")
+    if found.complete_since:
+        before = model.date_time(found.complete_since)
+        notes.append(f"not listed (too many; use more filters, or --factory): the events before {before}")
+    return notes
 
 
 def event_fields(event: EventState) -> str:

@@ -74,7 +74,7 @@ def _finding(trouble: Trouble, now: float, domain: str) -> Finding:
     if problem.code == OUTAGE:
         problem = problem.about(trouble.target)
     problem = problem.about(_where(trouble, now, domain))
-    return Finding(Status[trouble.status], trouble.name, problem, trouble.factories)
+    return Finding(Status[trouble.status], trouble.name, problem, trouble.factories, trouble.target)
 
 
 def _message(cause: Cause, now: float, domain: str) -> Finding:

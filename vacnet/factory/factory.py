@@ -37,6 +37,7 @@ from vacnet.config.show import until_restart
 from vacnet.config.site import Settings
 from vacnet.factory.absences import Absences
 from vacnet.factory.accounting_export import AccountingExport
+from vacnet.factory.alerts.watch import Alerts
 from vacnet.factory.control import orders
 from vacnet.factory.control.answers import FactoryAnswers
 from vacnet.factory.control.server import ControlServer
@@ -109,6 +110,7 @@ class Factory:
     _loop: EventLoop
     _conditions: ConditionWatch
     _drift: DriftWatch
+    _answering: FactoryAnswers
 
     def __init__(
         self, settings: Settings, record: Record, problems: tuple[FileProblem, ...], on_step: OnStep
@@ -161,6 +163,9 @@ class Factory:
         )
         self._remote = RemoteFactories(lambda: self._agent.gossip, self._endpoint.send)
         self._absences = self._make_absences()
+        self._alerts = Alerts(
+            lambda: self.settings, lambda: self._agent.gossip.table, self._remote, self._warnings, self.notify
+        )
         counted = self._queues.failure_counts, self._log.counts
         self._counts = Counts(record, RecordCounts(record.counts), self._endpoint, self._warnings, *counted)
         self._use_settings_problems(problems)
@@ -307,7 +312,7 @@ class Factory:
             Path(settings.state_directory), partial(self._warnings.replace, Topic.SNAPSHOTS)
         )
         servers.push_async_callback(snapshots.close)
-        answers = await self._answers(snapshots)
+        answers = self._answering = await self._answers(snapshots)
         control = ControlServer(Path(settings.control.socket), settings.control.group, answers, self._orders)
         await control.start()
         servers.push_async_callback(control.close)
@@ -333,6 +338,7 @@ class Factory:
             own_addresses=OwnAddresses(self._endpoint.addresses()),
             remote=self._remote,
             troubles=SpaceTroubles(self._agent.gossip.table, self._conditions.check, self._remote.conditions),
+            alerts=self._alerts,
             rollouts=self._rollouts.report,
             trials=self._rollouts.trials,
             positions=await snapshots.last_positions(),
@@ -370,6 +376,7 @@ class Factory:
             ).run(),
             self._conditions.run(),
             self._drift.run(),
+            self._alerts.run(self._answering.space),
             self._rollouts.run(self._targets),
             watch_machines(self._agent, self._manager, self._warnings),
             watch_target_files(self._agent, self._sources, self._host, self._orders.tell_agent),
@@ -439,6 +446,7 @@ class Factory:
             conditions=self._conditions.check,
             contents=self._drift.document,
             absences=self._absences.document,
+            alerts=self._alerts.document,
             rollouts=self._rollouts.report,
             paths={CONFIG: str(config), SOCKET: self.settings.control.socket},
             counters=self._counters,

@@ -83,6 +83,10 @@ class Topic(enum.IntEnum):
     """A document: how far the factory is with replacing outdated machines."""
     ABSENCES = 10
     """A document: the hosts that may be away, and those that were removed."""
+    ALERTS = 11
+    """A document: whether the factory sends alerts, or what the admin has been told."""
+    EVENTS = 12
+    """A document, only under a member key: the factory's newest events."""
 
 
 class Announce(Struct, array_like=True, frozen=True):

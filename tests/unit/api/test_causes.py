@@ -4,12 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
+from tests.support import past
 from tests.support.answer_builders import make_factory, make_view
 from tests.support.scenes import NOW
+from vacnet.api.answers import Condition
 from vacnet.api.causes import causes_of
 from vacnet.api.space import Trouble
 from vacnet.api.status import Status
-from vacnet.console.health import Thresholds, line
+from vacnet.console.health import Thresholds, judge, line
 from vacnet.console.needs import needs_of
 from vacnet.console.space_health import judge_space
 from vacnet.problems import Problem
@@ -101,3 +103,14 @@ def test_a_cause_that_targets_share_names_a_few_of_them():
 def test_the_level_of_a_consequence_still_counts(levels, messages):
     result = judge_space(space_with(outage("a"), trouble("machines", "a")), Thresholds(severities=levels))
     assert [(one.name, one.status) for one in result.messages] == messages
+
+
+def test_the_health_of_one_host_tells_each_cause_once():
+    troubles = (outage("a"), outage("b"), trouble("machines", "a"), DISK)
+    conditions = tuple(
+        Condition(name=one.name, target=one.target, words="", problem=one.problems[0]) for one in troubles
+    )
+    full = replace(past.health(trouble="it is full", words="it is full"), conditions=conditions)
+    for code, names in (("disk.full", ["disk", "queues"]), ("record.damaged", ["record", "queues", "disk"])):
+        result = judge(replace(full, trouble_code=code), Thresholds())
+        assert [one.name for one in result.messages] == names

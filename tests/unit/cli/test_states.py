@@ -49,6 +49,7 @@ STATELESS = {
     "simulate": "test_simulate.py",
     "completion": "test_completion.py",
     "man": "test_completion.py",
+    "alert": "tests/integration/factory/test_alerts_and_events.py",
     "config": "test_config.py",
     "delivery": "test_delivery.py",
     "exec": "it needs no factory",

@@ -15,6 +15,8 @@ import pytest
 from tests.support.canned_factory import answering
 from tests.unit.cli import states
 from tools.pages.json_output import COMMANDS, SOURCES, answers, json_page, parts_of
+from vacnet.api.events import HostEvent, SpaceEvents
+from vacnet.api.history import EventState
 from vacnet.api.output import Output
 from vacnet.cli import run
 from vacnet.cli.app import build
@@ -45,6 +47,8 @@ ASKED = {
     "target restart": "lhcb-prod",
     "target restart --wait": "lhcb-prod --wait",
     "events": "",
+    "events --space": "--space",
+    "alert test": "",
     "logs": "",
     "logs MACHINE": "vac01-00.example.org",
     "logs --target TARGET": "--target shop",
@@ -145,7 +149,14 @@ def test_a_command_prints_what_the_page_says_and_nothing_else(
 def _answers() -> dict[str, object]:
     decision = {"schema": 1, "factory": "vac01", "time": 1.0, "made": None, "decision": None}
     output = msgspec.json.encode(Output(factory="vac01", machine="vac01-00", id="1", lines=b"hello\n"))
-    return {**states.answers("healthy"), "/v1/decisions": decision, "/v1/targets/shop/output": output + b"\n"}
+    event = EventState(serial=1, time=1.0, name="factory.started", fields={}, warning=False)
+    return {
+        **states.answers("healthy"),
+        "/v1/decisions": decision,
+        "/v1/targets/shop/output": output + b"\n",
+        "/v1/space/events": SpaceEvents(events=(HostEvent(factory="vac01", event=event),), missing={}),
+        "/v1/alerts/test": {"schema": 1, "factory": "vac01", "time": 1.0},
+    }
 
 
 @pytest.fixture

@@ -54,6 +54,7 @@ from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
 from vacnet.factory.absences import Absences
 from vacnet.factory.accounting_export import accounting_owner
+from vacnet.factory.alerts.watch import Alerts
 from vacnet.factory.control.console_log import Selection, console_pieces, without_screen_codes
 from vacnet.factory.control.machine_logs import WITH_CONSOLE, MachineLogs, output_stream
 from vacnet.factory.control.orders import owning_factory, unknown_machine
@@ -143,6 +144,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     own_addresses: OwnAddresses
     remote: RemoteFactories
     troubles: SpaceTroubles
+    alerts: Alerts
     rollouts: Callable[[], Sequence[HostRollout]]
     trials: TrialOrders
     positions: Positions
@@ -333,6 +335,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             counters=self.counters(),
             restrictions=(Problem("settings.restricted", restricted),) if restricted else (),
             trouble=self.record.trouble,
+            trouble_code=self.record.problem.code if self.record.problem else "",
             conditions=tuple(conditions(self.agent, self.warnings, now)),
             numbers=numbers(factories, quiet, Path(settings.state_directory), dropped),
             held=restart_values(settings),

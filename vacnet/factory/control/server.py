@@ -188,6 +188,9 @@ class ControlServer:
             "/v1/machines/{machine}/factories": lambda request: answers.factories_with(
                 request.match_info["machine"]
             ),
+            "/v1/space/events": lambda request: answers.remote.events(
+                answers.record, request.query.get("query", "[]")
+            ),
             "/v1/space/rollout": self._rollout,
             "/v1/targets/{target}/rollout": self._rollout,
             "/v1/space/machines": lambda request: answers.space_machines(
@@ -245,6 +248,7 @@ class ControlServer:
         return {
             "/v1/factories/{factory}/remove": remove,
             "/v1/deliveries": lambda _request: self._answers.deliveries(is_delivering=True),
+            "/v1/alerts/test": lambda _request: self._answers.alerts.send_test(),
             "/v1/drain": drain,
             "/v1/undrain": undrain,
             "/v1/machines/{machine}/stop": stop,

@@ -52,7 +52,7 @@ _LOGGED = {veto.condition_name for veto, kind in VETOES.items() if kind.conditio
 def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Condition]:
     """Yield the current problems of a factory; `now` is in seconds of CLOCK_BOOTTIME."""
     for name, problem in _problems(agent, warnings, now):
-        yield Condition(name=name, words=str(problem), problem=problem)
+        yield Condition(name=name, words=str(problem), problem=problem, target=_target_of(problem))
 
 
 def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[str, Problem]]:

@@ -33,7 +33,9 @@ from vacnet.api.answers import (
     SpaceMachines,
     WhyState,
 )
+from vacnet.api.events import SpaceEvents
 from vacnet.api.evidence import Evidence
+from vacnet.api.history import EventState
 from vacnet.api.rollouts import HostRollout
 from vacnet.api.space import MachineState
 from vacnet.api.why import Why
@@ -42,6 +44,7 @@ from vacnet.factory.logs import log_failure
 from vacnet.factory.queries.ask_all import NO_ANSWER, ask_all
 from vacnet.factory.queries.documents import PIECES_MAX, SUBJECT, Documents, unpack
 from vacnet.factory.queries.own_accounting import OwnAccounting
+from vacnet.factory.queries.space_events import own_events, parse_query, space_events
 from vacnet.factory.queries.space_history import Period, own_history, parse_period, space_history
 from vacnet.gossip.constants import ROWS_MAX, TARGET_NAME_BYTES_MAX
 from vacnet.gossip.liveness import Liveness
@@ -308,6 +311,18 @@ class RemoteFactories(QuerySender):
         )
         return msgspec.structs.replace(history, time=time.time(), missing={**history.missing, **silent})
 
+    async def events(self, record: Record, subject: str) -> SpaceEvents:
+        """Return the events in `record` and on all other live factories; `subject` is an `EventQuery`."""
+        query = parse_query(subject)
+        live, silent = self.others()
+
+        async def ask(name: str) -> list[EventState]:
+            if name not in live:
+                return await own_events(record, query)
+            return list(await self.document(live[name], Topic.EVENTS, subject, list[EventState]))
+
+        return await space_events(query, [self._gossip().table.me.name, *live], silent, ask)
+
     async def space_machines(self, own: Machines, ended: int, named: str = "") -> SpaceMachines:
         """Return our machines and those of all other live factories; with `named`, only that name or id."""
         live, silent = self.others()
@@ -418,6 +433,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
     rollouts: Callable[[], Sequence[HostRollout]]
     contents: Callable[[str], Awaitable[object]]
     absences: Callable[[str], Awaitable[object]]
+    alerts: Callable[[str], Awaitable[object]]
     counters: Callable[[], dict[str, int]]
     paths: Mapping[str, str]
     feed: Callable[[Event], None]
@@ -432,6 +448,8 @@ class QueryResponder(msgspec.Struct, kw_only=True):
             Topic.CONDITIONS: Documents(self._conditions),
             Topic.CONTENTS: Documents(self.contents),
             Topic.ABSENCES: Documents(self.absences),
+            Topic.ALERTS: Documents(self.alerts),
+            Topic.EVENTS: Documents(self._events),
             Topic.ROLLOUTS: Documents(self._rollouts),
             Topic.ACCOUNTING: Documents(self.accounting.document),
         }
@@ -458,6 +476,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
         key = self.agent().gossip.keys.find(query.key_id)
         if key is None or key.role is not Role.MEMBER:
             del topics[Topic.ACCOUNTING]  # it has every machine that ever ran, and is costly to read
+            del topics[Topic.EVENTS]  # they are a log, and name users
         gather = topics.get(query.topic)
         self.feed(QuestionAnswered(query, await gather(query.after) if gather else QueryResult()))
 
@@ -481,6 +500,12 @@ class QueryResponder(msgspec.Struct, kw_only=True):
 
     async def _rollouts(self, _subject: str) -> Sequence[HostRollout]:
         return self.rollouts()
+
+    async def _events(self, subject: str) -> list[EventState] | None:
+        try:
+            return await own_events(self.record, parse_query(subject))
+        except RefusedError:
+            return None
 
     async def _history(self, subject: str) -> History | None:
         if (period := parse_period(subject)) is None:

@@ -1,0 +1,1 @@
+"""Tells the admin of problems anywhere in the space, through `alert_command`."""
