@@ -56,7 +56,7 @@ from vacnet.api.answers import (
     WorkState,
 )
 from vacnet.api.deliveries import Deliveries
-from vacnet.api.events import EventQuery, SpaceEvents
+from vacnet.api.events import EventFilter, SpaceEvents
 from vacnet.api.output import Output, decode_output
 from vacnet.api.rollouts import RestartOrder, RestartState, SpaceRollout
 from vacnet.api.screen import Screen
@@ -137,7 +137,7 @@ class Client:
         """Return the machines of all live factories, with the last `ended` ones of each."""
         return self._patient().ask(_with_query("/v1/space/machines", {"ended": ended}), None, SpaceMachines)
 
-    def space_events(self, query: EventQuery) -> SpaceEvents:
+    def space_events(self, query: EventFilter) -> SpaceEvents:
         """Return the newest events of all live factories."""
         path = f"/v1/space/events?{urlencode({'query': msgspec.json.encode(query)})}"
         return self._patient().ask(path, None, SpaceEvents)

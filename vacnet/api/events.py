@@ -14,7 +14,7 @@ OF_SPACE_MAX = 10_000
 """The most events that one factory sends, and that an answer has. The newest are kept."""
 
 
-class EventQuery(msgspec.Struct, frozen=True, array_like=True):
+class EventFilter(msgspec.Struct, frozen=True, array_like=True):
     """Which events are wanted; an empty field matches all. It is short, because it must fit into a query."""
 
     target: str = ""
@@ -23,7 +23,7 @@ class EventQuery(msgspec.Struct, frozen=True, array_like=True):
     names: tuple[str, ...] = ()
     """Patterns such as `machine.*`; one of them must match."""
     warnings: bool = False
-    since: int = 0
+    since: float = 0.0
     """Unix seconds."""
     tail: Annotated[int, msgspec.Meta(ge=1, le=OF_SPACE_MAX)] = OF_SPACE_MAX
 

@@ -175,7 +175,7 @@ SECTIONS = {
             "Check this host, its factory and its peers, and explain how to fix each problem.",
         ),
         "events": (
-            "events:events",
+            "logs:events",
             "Show the events of a factory, such as started workers, changed settings and warnings.",
         ),
         "history": ("history:history", "Summarise how this host's workers ended, and how long they ran."),

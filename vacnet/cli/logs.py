@@ -18,6 +18,7 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from vacnet.api.client import POLL_SECONDS, Client, ClientError
+from vacnet.api.events import OF_SPACE_MAX, EventFilter, SpaceEvents
 from vacnet.api.history import EventState
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, MACHINE, TARGET, FactoryOptions
@@ -27,7 +28,7 @@ from vacnet.cli.orders import check_machine_name
 from vacnet.cli.screen import find_screen, save_screen, screen_note
 from vacnet.cli.target_logs import TOO_OLD, TargetLogs, for_terminal, lacks_target
 from vacnet.command_errors import CommandError, UsageError, suggest, suggest_similar
-from vacnet.console.machines import event_line
+from vacnet.console.machines import event_line, host_event_lines, missing_events
 from vacnet.console.model import clean, summarize_names
 from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
@@ -231,29 +232,6 @@ def _lines(chunks: Iterable[bytes]) -> Iterator[str]:
 # --- events -----------------------------------------------------------------------------------------
 
 
-class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
-    """Which events to show; an empty field matches all events."""
-
-    target: str = ""
-    machine: str = ""
-    """Name or id."""
-    names: tuple[str, ...] = ()
-    """Patterns such as `machine.*`; one of them must match."""
-    warnings: bool = False
-    since: float = 0.0
-    """Unix seconds."""
-
-    def matches(self, event: EventState) -> bool:
-        fields = event.fields
-        return (
-            event.time >= self.since
-            and (event.warning or not self.warnings)
-            and self.target in {"", fields.get("target")}
-            and self.machine in {"", fields.get("machine"), fields.get("id")}
-            and (not self.names or any(fnmatchcase(event.name, name) for name in self.names))
-        )
-
-
 def events(
     *names: str,
     target: Annotated[str, TARGET] = "",
@@ -263,15 +241,17 @@ def events(
     follow: Annotated[bool, Parameter(name=["--follow", "-f"])] = False,
     tail: Annotated[int | None, Parameter(validator=Number(gte=0))] = None,
     full: bool = False,
+    space: bool = False,
     factory: Annotated[str | None, FACTORY] = None,
     options: FactoryOptions = LOCAL,
 ) -> None:
     """Show the events of a factory, such as started workers, changed settings and warnings.
 
     Warnings are marked with `!`. The factory keeps the last 20,000 events, for at
-    most 30 days. The exit code is 66 if the target or machine does not exist.
+    most 30 days. Without --space, the exit code is 66 if the target or machine does
+    not exist.
 
-    Example: vacnet events --level warning --since 24h
+    Example: vacnet events --space --level warning --since 24h
 
     Example: vacnet events 'machine.*' --target lhcb-prod -f
 
@@ -284,9 +264,13 @@ def events(
         follow: Keep showing new events until you press Ctrl-C.
         tail: Show only this many of the last events [default: 100; all with --since].
         full: Do not shorten long events.
+        space: Show the events of all live factories, at most 1,000 of each and 10,000 in total.
         factory: Use the factory of another host, through your own ssh login.
         options: Whom to ask and how to print.
     """
+    if space and follow:
+        remedy = "follow one host with --factory, or use `vacnet logs TARGET --space -f` for workers' output"
+        raise UsageError("usage.conflict", "--space cannot be used with --follow", remedy)
     if tail == 0 and not follow:
         raise UsageError(NOTHING_TO_SHOW)
     wanted = EventFilter(
@@ -299,8 +283,28 @@ def events(
     if tail is None and not since:
         tail = EVENTS_SHOWN
     with client_of(factory, options, ("events", *names)) as client:
-        found = select_events(client, wanted, tail, follow=follow)
-        _print_events(_explain_if_empty(found, lambda: _why_no_events(client, wanted)), options, full=full)
+        if space:
+            query = msgspec.structs.replace(wanted, tail=min(OF_SPACE_MAX, tail or OF_SPACE_MAX))
+            _print_space_events(client.space_events(query), options, full=full)
+        else:
+            found = select_events(client, wanted, tail, follow=follow)
+            _print_events(
+                _explain_if_empty(found, lambda: _why_no_events(client, wanted)), options, full=full
+            )
+
+
+def _print_space_events(found: SpaceEvents, options: FactoryOptions, *, full: bool) -> None:
+    if options.json:
+        for one in found.events:
+            output.print_json(one)
+    else:
+        from vacnet.console import table  # late: JSON needs no rich
+
+        console = table.console_for()
+        for line in host_event_lines(found):
+            table.print_line(line, console, ascii_signs=options.ascii, full=full)
+    for note in (*([] if found.events else [NO_SUCH_EVENTS]), *missing_events(found)):
+        output.print_message(note)
 
 
 def select_events(

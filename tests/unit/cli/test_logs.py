@@ -15,9 +15,10 @@ from tests.support import past, scenes
 from tests.support.canned_factory import answering
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from vacnet.api.answers import ErrorAnswer, Events
+from vacnet.api.events import EventFilter
 from vacnet.api.output import Output
 from vacnet.cli.hosts.streams import merged
-from vacnet.cli.logs import EventFilter, select_events
+from vacnet.cli.logs import select_events
 from vacnet.exits import Exit
 from vacnet.problems import Problem
 

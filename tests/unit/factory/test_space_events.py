@@ -7,7 +7,7 @@ import pytest
 
 from tests import codes
 from vacnet.api.answers import RefusedError
-from vacnet.api.events import OF_FACTORY_MAX, OF_SPACE_MAX, EventQuery
+from vacnet.api.events import OF_FACTORY_MAX, OF_SPACE_MAX, EventFilter
 from vacnet.api.history import EventState
 from vacnet.factory.queries.space_events import own_events, parse_query, space_events
 from vacnet.record.store import Record
@@ -24,20 +24,20 @@ def answering(times):
 
 async def test_the_newest_events_are_merged_and_hosts_without_an_answer_are_named():
     ask = answering({"a": [1, 4, 5], "b": [2, 3, 6]})
-    found = await space_events(EventQuery(tail=4), "abc", {"d": "remote.silent"}, ask)
+    found = await space_events(EventFilter(tail=4), "abc", {"d": "remote.silent"}, ask)
     assert [(one.factory, one.event.time) for one in found.events] == [("b", 3), ("a", 4), ("a", 5), ("b", 6)]
     assert (found.missing, found.complete_since) == ({"c": "remote.too-old", "d": "remote.silent"}, 0)
 
 
 async def test_the_list_begins_where_it_has_the_events_of_all_hosts():
     ask = answering({"busy": range(100, 100 + OF_FACTORY_MAX), "quiet": [50, 150]})
-    found = await space_events(EventQuery(), ["busy", "quiet"], {}, ask)
+    found = await space_events(EventFilter(), ["busy", "quiet"], {}, ask)
     assert (found.complete_since, len(found.events)) == (100, OF_FACTORY_MAX + 1)
 
 
 async def test_many_hosts_give_a_bounded_answer():
     times = {f"wn{number}": range(1, 501) for number in range(50)}
-    found = await space_events(EventQuery(), list(times), {}, answering(times))
+    found = await space_events(EventFilter(), list(times), {}, answering(times))
     assert (found.complete_since, len(found.events)) == (301, OF_SPACE_MAX)
 
 
@@ -48,8 +48,8 @@ async def test_a_factory_searches_all_its_events(tmp_path):
         record.add_event("machine.ended", {"target": f"t{number % 1000}", "number": number}, warning=False)
         if number % 100 == 99:
             await record.events(None, 1)  # a full queue drops events
-    found = await own_events(record, EventQuery(target="t0", names=("machine.*",)))
-    last = await own_events(record, EventQuery(tail=2))
+    found = await own_events(record, EventFilter(target="t0", names=("machine.*",)))
+    last = await own_events(record, EventFilter(tail=2))
     await record.close()
     assert [one.fields["number"] for one in (*found, *last)] == [0, 1000, 2000, 2098, 2099]
 
@@ -57,7 +57,7 @@ async def test_a_factory_searches_all_its_events(tmp_path):
 @pytest.mark.parametrize(
     ("text", "code"),
     [
-        (msgspec.json.encode(EventQuery(names=("x" * 200,))).decode(), "events.long-filter"),
+        (msgspec.json.encode(EventFilter(names=("x" * 200,))).decode(), "events.long-filter"),
         ('["","",[],false,0,0]', "events.bad-filter"),
         ("", "events.bad-filter"),
     ],

@@ -267,6 +267,11 @@ def _check_health_command(settings: Settings) -> Iterator[FileProblem]:
         yield at_setting(settings, "factory.health_command", problem)
 
 
+def _check_alert_command(settings: Settings) -> Iterator[FileProblem]:
+    if problem := _check_command(settings.factory.alert_command, "this host sends no alerts"):
+        yield at_setting(settings, "factory.alert_command", problem)
+
+
 def _check_command(line: str, effect: str) -> Problem | None:
     problem = why_not_runnable(line) if line else None
     return with_effect(problem, effect) if problem and problem.code != NO_SHELL else problem
@@ -419,6 +424,7 @@ def _metadata_files(settings: Settings) -> Iterator[FileProblem]:
 _Checks = tuple[Callable[[Settings], Iterator[FileProblem]], ...]
 _CHECKS: _Checks = (
     check_secrets,
+    _check_alert_command,
     _machine_names,
     _number_of_targets,
     _advertised_address,

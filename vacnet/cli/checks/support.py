@@ -25,9 +25,10 @@ import msgspec
 
 from vacnet import __version__
 from vacnet.api.client import ClientError
+from vacnet.api.events import EventFilter
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.checks.doctor import diagnose
-from vacnet.cli.logs import EventFilter, select_events
+from vacnet.cli.logs import select_events
 from vacnet.cli.output import client_for, print_result
 from vacnet.config.key_file import Key
 from vacnet.config.model import Target
@@ -265,6 +266,7 @@ def site_secrets(settings: Settings, keys: Iterable[Key]) -> Iterator[str]:
             body = _read(folder / str(name))
             yield from (body, *body.splitlines())
     yield settings.factory.health_command.partition(" ")[2]
+    yield settings.factory.alert_command.partition(" ")[2]
     for target in settings.targets:
         lines = (target.token_command, target.work_command, target.health_command)
         yield from (one.partition(" ")[2] for one in (*lines, target.prolog_command, target.epilog_command))

@@ -312,7 +312,7 @@ class RemoteFactories(QuerySender):
         return msgspec.structs.replace(history, time=time.time(), missing={**history.missing, **silent})
 
     async def events(self, record: Record, subject: str) -> SpaceEvents:
-        """Return the events in `record` and on all other live factories; `subject` is an `EventQuery`."""
+        """Return the events in `record` and on all other live factories; `subject` is an `EventFilter`."""
         query = parse_query(subject)
         live, silent = self.others()
 

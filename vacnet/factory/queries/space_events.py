@@ -8,7 +8,7 @@ from http import HTTPStatus
 import msgspec
 
 from vacnet.api.answers import RefusedError
-from vacnet.api.events import OF_FACTORY_MAX, OF_SPACE_MAX, EventQuery, HostEvent, SpaceEvents
+from vacnet.api.events import OF_FACTORY_MAX, OF_SPACE_MAX, EventFilter, HostEvent, SpaceEvents
 from vacnet.api.history import EventState
 from vacnet.factory.queries.ask_all import ask_all
 from vacnet.factory.queries.documents import SUBJECT
@@ -18,18 +18,18 @@ from vacnet.record.store import Record
 PAGE = 1000
 
 
-def parse_query(text: str) -> EventQuery:
+def parse_query(text: str) -> EventFilter:
     """Read a query from its JSON; raise RefusedError if it is invalid or too long to be sent on."""
     if len((SUBJECT + text).encode(errors="replace")) > ITEM_KEY_BYTES_MAX:
         remedy = "use fewer or shorter names, such as `machine.*`"
         raise RefusedError(HTTPStatus.BAD_REQUEST, "events.long-filter", "the filters are too long", remedy)
     try:
-        return msgspec.json.decode(text, type=EventQuery)
+        return msgspec.json.decode(text, type=EventFilter)
     except (msgspec.MsgspecError, UnicodeError) as error:
         raise RefusedError(HTTPStatus.BAD_REQUEST, "events.bad-filter", f"query: {error}") from None
 
 
-async def own_events(record: Record, query: EventQuery) -> list[EventState]:
+async def own_events(record: Record, query: EventFilter) -> list[EventState]:
     """Return the newest events that match, oldest first."""
     most = min(query.tail, OF_FACTORY_MAX)
     found: list[EventState] = []
@@ -44,7 +44,7 @@ async def own_events(record: Record, query: EventQuery) -> list[EventState]:
 
 
 async def space_events(
-    query: EventQuery,
+    query: EventFilter,
     live: Sequence[str],
     silent: Mapping[str, str],
     ask: Callable[[str], Awaitable[list[EventState]]],
