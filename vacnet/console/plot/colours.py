@@ -47,10 +47,10 @@ COLOURS = (
     Colour("#0072b2", WHITE, "blue", "bright_white"),
     Colour("#e69f00", BLACK, "yellow", "black"),
     Colour("#009e73", BLACK, "green", "black"),
-    Colour("#f0e442", BLACK, "magenta", "bright_white"),
+    Colour("#cc79a7", BLACK, "magenta", "bright_white"),
     Colour("#56b4e9", BLACK, "cyan", "black"),
     Colour("#d55e00", BLACK, "red", "bright_white"),
-    Colour("#cc79a7", BLACK, "bright_blue", "black"),
+    Colour("#f0e442", BLACK, "bright_blue", "black"),
     Colour("#6a4fb3", WHITE, "bright_yellow", "black"),
 )
 GREY = Colour("#999999", BLACK, "white", "black")
