@@ -67,6 +67,7 @@ local SHAPES = {
         { "shared", "shape", "Shared" },
         { "overflow_after_seconds", "int" },
         { "processors_in_reserve", "int" },
+        { "is_blocked", "bool" },
     },
     Window = {
         { "number", "int" },

@@ -282,6 +282,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "shared": ("", "its version of what all hosts should share; null: not known"),
         "overflow_after_seconds": ("seconds", "how long jobs wait before it takes them; 0: not in reserve"),
         "processors_in_reserve": ("processors", "its free ones in reserve; left out of its other counts"),
+        "is_blocked": ("", "no target can use its free processors, despite no veto; only shown to people"),
     },
     "Shared": {
         "generation": ("", "the number of the last push of settings that it got; 0: none"),

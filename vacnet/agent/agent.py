@@ -41,7 +41,7 @@ from vacnet.api.rules import Decision
 from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.core import Datagram, GossipConfig
 from vacnet.gossip.protocol import Gossip
-from vacnet.gossip.rows import Flags, TargetRow, next_hold
+from vacnet.gossip.rows import TargetRow, next_hold
 from vacnet.gossip.security import KeyRing
 
 
@@ -457,7 +457,7 @@ class Agent:
                 self._pause(name, error, now)
         suspect = any(target.local.self_check.suspicion.count for target in targets.values())
         row = self.host.row(self._instance, free, suspect=suspect)
-        self.gossip.set_factory_row(replace(row, flags=row.flags | Flags.BLOCKED) if is_blocked else row, now)
+        self.gossip.set_factory_row(replace(row, is_blocked=is_blocked), now)
 
     def _publish_rows(self, targets: Iterable[ScheduledTarget], now: float) -> None:
         with self.scheduler.capacity.same_occupants():

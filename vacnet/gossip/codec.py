@@ -397,6 +397,7 @@ def factory_to_wire(row: FactoryRow, version: int, departed_at: float | None, no
         shared=None if row.shared is None else _shared_to_wire(row.shared),
         overflow_after_seconds=clamp(row.overflow_after_seconds),
         processors_in_reserve=clamp(row.processors_in_reserve),
+        is_blocked=row.is_blocked,
     )
 
 
@@ -422,4 +423,5 @@ def factory_from_wire(wire: WireFactory, name: str, now: float) -> FactoryRow:
         shared=None if wire.shared is None else SharedSettings(*astuple(wire.shared)),
         overflow_after_seconds=wire.overflow_after_seconds,
         processors_in_reserve=wire.processors_in_reserve,
+        is_blocked=wire.is_blocked,
     )

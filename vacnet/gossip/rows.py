@@ -167,8 +167,6 @@ class Flags(enum.IntFlag):
     """An admin has removed it. This is the only row that another factory writes."""
     MAY_BE_AWAY = 256
     """Its host is often off, so its absence is no fault."""
-    BLOCKED = 512
-    """No target can use its free processors, although it has no veto."""
 
 
 class RowCondition(msgspec.Struct, frozen=True):
@@ -237,6 +235,8 @@ class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
     """0 unless it is in reserve, or the row came through an older release."""
     processors_in_reserve: int = 0
     """Its free ones, if it is. They are neither in the total nor free, so that no release counts on them."""
+    is_blocked: bool = False
+    """No target can use its free processors. This is no flag, because older releases take any for trouble."""
 
 
 NOT_COUNTED = -1

@@ -290,6 +290,7 @@ class WireFactory(Struct, array_like=True, frozen=True):
     shared: WireShared | None = None
     overflow_after_seconds: U32 = 0
     processors_in_reserve: U32 = 0
+    is_blocked: bool = False
 
 
 TargetList = Annotated[list[WireTarget], Meta(max_length=constants.ROWS_MAX)]

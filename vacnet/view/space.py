@@ -70,7 +70,6 @@ TOO_OLD = "its vacnet is too old to report why; run `vacnet space` there"
 WHY_THERE = "run `vacnet space` there to see why"
 """For a factory of this release whose row was passed on by an older one, which leaves out the note."""
 NOT_BACK = f"it has not come back; {START_OR_REMOVE}"
-_BLOCKED = int(Flags.BLOCKED)
 _EXPLAINED_THERE = Flags.DRAINING | Flags.CONFLICT | Flags.VETO | Flags.SUSPECT | Flags.TROUBLE
 
 
@@ -184,7 +183,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             },
             overflow_after_seconds=row.overflow_after_seconds,
             may_be_away=member.may_be_away,
-            is_blocked=int(row.flags) & _BLOCKED > 0,
+            is_blocked=row.is_blocked,
         )
 
     def _note(self, member: Member, *, differ: bool) -> str:

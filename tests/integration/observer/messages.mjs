@@ -168,6 +168,7 @@ const factoryRow = shape([
   ["disk_free_mib", u64], ["departed_age", orNil(u32)], ["common_digest", bytes(0, 16), null],
   ["note", shown(0, 128), null], ["conditions", orNil(list(condition, 12)), null],
   ["shared", orNil(shared), null], ["overflow_after_seconds", u32, null], ["processors_in_reserve", u32, null],
+  ["is_blocked", flag, null],
 ]);
 
 function span(read) {

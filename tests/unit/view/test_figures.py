@@ -11,7 +11,6 @@ from vacnet.api.processors import count_processors
 from vacnet.api.rules import Rule
 from vacnet.api.workers import CpuUse
 from vacnet.gossip.activity import RecentActivity
-from vacnet.gossip.rows import Flags
 from vacnet.gossip.worker_rows import Jobs, Work
 from vacnet.problems import Problem
 from vacnet.view.space import ViewBuilder
@@ -98,7 +97,7 @@ def test_free_processors_are_unusable_if_no_target_could_start(target, facts, ex
 
 def test_unusable_processors_are_not_idle():
     space = SmallSpace(window=OPEN)
-    space.add_factory("a", processors_total=8, processors_free=8, flags=Flags.BLOCKED)
+    space.add_factory("a", processors_total=8, processors_free=8, is_blocked=True)
     (host,) = (one for one in view(space).factories if one.name == "a")
     assert count_processors([host]).idle == 0
     assert count_processors([replace(host, is_blocked=False)]).idle == 8
