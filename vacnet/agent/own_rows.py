@@ -22,8 +22,10 @@ def row_of(scheduler: Scheduler, target: ScheduledTarget, now: float) -> TargetR
     unclaimed = NO_CLAIM if reservation.kept_at is None else RESERVATION
     facts = scheduler.host.facts
     version = facts.versions.get(target.name, NO_VERSION).number
+    local = target.local.row(now)
+    target.work.has_run |= local.machines_running > 0
     return replace(
-        target.watch.add_to(target.local.row(now), now),
+        target.watch.add_to(local, now),
         can_start=min(CAN_START_MAX, scheduler.capacity.can_start(target, now)) if target.is_candidate else 0,
         claim=unclaimed if claim.claimed_at is None else claim.ticket,
         claim_at=reservation.kept_at if claim.claimed_at is None else claim.claimed_at,

@@ -38,6 +38,8 @@ class OwnWork(msgspec.Struct):
     of_machines: Throughput = msgspec.field(default_factory=Throughput)
     """The jobs that machines have counted in their file."""
     misses: int = 0
+    has_run: bool = False
+    """From then on, the row has counts even if all are zero, unlike that of an older release."""
     _inferred: Results = Results()
     """One job for each machine that has only left a message."""
     _empty_seconds: float = 0.0
@@ -102,7 +104,7 @@ class OwnWork(msgspec.Struct):
             estimated=workers.estimated_total,
             unjudged=workers.unjudged_total,
         )
-        return None if work == NO_WORK else work
+        return work if self.has_run or work != NO_WORK else None
 
 
 def _ended(jobs: Results) -> Ended:

@@ -12,10 +12,15 @@ from collections.abc import Collection
 import msgspec
 from msgspec.structs import astuple, replace
 
-from vacnet.agent.workers.throughput import HOUR, RecentCount
+from vacnet.agent.workers.throughput import HOUR, MINUTE, RecentCount
 from vacnet.api.workers import WorkTotals
 from vacnet.decide.target_status import TargetReport
 from vacnet.gossip.worker_rows import NO_WORK, Work
+
+UNPOLLED_SECONDS = 120.0
+"""A broker's counts include the hosts' jobs. Those count again if no row has had the broker's for so long."""
+JOBS_PER_SECOND_MAX = 10_000
+"""If a broker's counts rise faster, they are those of another server."""
 
 _NOTHING = WorkTotals()
 
@@ -28,55 +33,70 @@ class SpaceTotals(msgspec.Struct):
     failed_in_hour: RecentCount = msgspec.field(default_factory=lambda: RecentCount(HOUR))
     missed_at: float = -math.inf
     """When jobs last went uncounted."""
-    joined_at: float = -math.inf
-    """When a host was last found that had already counted jobs."""
+    blind_at: float = -math.inf
+    """When a host last had jobs that cannot be followed from here."""
     low_cpu_since: float = math.inf
     _of_hosts: dict[str, Work] = msgspec.field(default_factory=dict)
     _of_queue: Work | None = None
     """The broker's counts, whichever host has polled them."""
+    _polled_at: float = -math.inf
 
-    def follow(self, reports: Collection[TargetReport], own: str, now: float) -> None:
-        """Add what is new in the rows; `own` is this factory's name."""
+    def follow(self, reports: Collection[TargetReport], own: str, now: float, *, has_silent: bool) -> None:
+        """Add what is new in the rows. `own` is this factory's name; `has_silent` is about machines."""
+        self._follow_queue(reports, now)
         known = self._of_hosts
         known.setdefault(own, NO_WORK)
-        polls = []
+        is_blind = has_silent
         for report in reports:
-            work = report.row.work
-            if work is None:  # an older release that passes a row on leaves this out
-                known.setdefault(report.factory, NO_WORK)
+            row = report.row
+            work = row.work
+            if work is None:  # an older release leaves this out, even of a row that it passes on
+                is_blind |= report.live and row.machines_running > 0
+                if not (row.starts or row.machines_running):
+                    known.setdefault(report.factory, NO_WORK)
                 continue
+            last = known.get(report.factory)
             if work.is_whole_queue:
-                polls += [(report.row.waiting_at or 0.0, work)] if report.live else []
-                work = Work(empty_seconds=work.empty_seconds)
-            if (last := known.get(report.factory)) != work:
+                work = replace(last or NO_WORK, empty_seconds=work.empty_seconds, misses=work.misses)
+            if last != work:
                 known[report.factory] = work
                 self._follow_host(last, work, now)
-        if polls:
-            self._follow_queue(max(polls, key=lambda poll: poll[0])[1], now)
+        if is_blind and self._of_queue is None:
+            self._note_blind(now)
         if len(known) > 2 * len(reports) + 1:
-            self._of_hosts = {one.factory: known[one.factory] for one in reports}
+            self._of_hosts = {name: known[name] for name in known.keys() & {one.factory for one in reports}}
 
     def _follow_host(self, last: Work | None, work: Work, now: float) -> None:
         if last is None:
             if work.succeeded or work.failed or work.unjudged:
-                self._join(now)
-        elif new := _increase(last, work):
-            self._add(new, now)
-        else:  # its factory has restarted
-            self._add(replace(_counts(work), misses=work.misses + 1), now)
+                self._note_blind(now)
+            return
+        # If a count has fallen, its factory has restarted.
+        new = _increase(last, work) or replace(_counts(work), misses=work.misses + 1)
+        self._add(new if self._of_queue is None else WorkTotals(empty_seconds=new.empty_seconds), now)
 
-    def _follow_queue(self, work: Work, now: float) -> None:
+    def _follow_queue(self, reports: Collection[TargetReport], now: float) -> None:
+        polls = (one.row for one in reports if one.live and one.row.work and one.row.work.is_whole_queue)
+        newest = max(polls, key=lambda row: row.waiting_at or 0.0, default=None)
+        if newest is None or newest.work is None:
+            if now >= self._polled_at + UNPOLLED_SECONDS:
+                self._of_queue = None
+            return
+        work = newest.work
         counts = Work(succeeded=work.succeeded, failed=work.failed, unjudged=work.unjudged)
+        plausible = JOBS_PER_SECOND_MAX * (now - self._polled_at + MINUTE)
         last = self._of_queue
         self._of_queue = counts
+        self._polled_at = now
         if last is None:
-            self._join(now)
+            self._note_blind(now)
+        elif (new := _increase(last, counts)) and sum(astuple(new)) <= plausible:
+            self._add(new, now)
         else:
-            self._add(_increase(last, counts) or WorkTotals(misses=1), now)
+            self._add(WorkTotals(misses=1), now)
 
-    def _join(self, now: float) -> None:
-        """Some of the jobs that were counted before may be new."""
-        self.joined_at = now
+    def _note_blind(self, now: float) -> None:
+        self.blind_at = now
         self.totals = replace(self.totals, misses=self.totals.misses + 1)
 
     def _add(self, new: WorkTotals, now: float) -> None:

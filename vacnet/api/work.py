@@ -183,12 +183,12 @@ def _work(target: TargetState, before: WorkTotals | None, seconds: float, *, is_
 
 
 def _increase(before: WorkTotals | None, after: WorkTotals | None, *, is_gap: bool) -> WorkTotals:
-    if after is None:  # an older release has stored this view
+    if after is None or is_gap:  # an older release has stored this view, or the time of the jobs is unknown
         return WorkTotals(misses=1)
     risen = {name: getattr(after, name) - getattr(before, name, 0) for name in WorkTotals.__struct_fields__}
     if min(risen.values()) < 0:  # this factory has restarted
         return replace(after, misses=1)
-    return WorkTotals(**risen | {"misses": risen["misses"] + is_gap})
+    return WorkTotals(**risen)
 
 
 def spread(
@@ -204,6 +204,15 @@ def spread(
     return found
 
 
+def _marked(point: WorkPoint) -> WorkPoint:
+    """A target may have been among the `OTHERS` for a part of the time."""
+    if OTHERS not in point.by_target:
+        return point
+    return WorkPoint(
+        point.seconds, {name: replace(one, is_partial=True) for name, one in point.by_target.items()}
+    )
+
+
 def work_history_of(samples: Iterable[WorkSample], since: float, until: float, points: int) -> WorkHistory:
     """Return a history of `points` steps. Samples may be in any order, and outside of the time."""
     inside = [one for one in samples if one.end > max(since, one.begin) and one.begin < until]
@@ -212,6 +221,6 @@ def work_history_of(samples: Iterable[WorkSample], since: float, until: float, p
     return WorkHistory(
         since=since,
         step_seconds=step,
-        points=tuple(map(found.get, range(points))),
+        points=tuple(_marked(found[one]) if one in found else None for one in range(points)),
         first_seen=min((max(since, one.begin) for one in inside), default=None),
     )

@@ -24,7 +24,7 @@ def with_figures(shown: TargetState, target: ScheduledTarget, totals: SpaceTotal
     """Add what is known about a target's work."""
     status = target.status
     reports = _reports(target)
-    totals.follow(reports, target.claim.factory, now)
+    totals.follow(reports, target.claim.factory, now, has_silent=status.machines_silent > 0)
     if status.workers_reporting:
         unreported = status.workers - status.workers_reporting + status.machines_silent
         shown = replace(shown, jobs_running=status.jobs_running, workers_unreported=unreported)
@@ -115,7 +115,7 @@ def _with_hour(rates: JobRates, target: ScheduledTarget, totals: SpaceTotals, no
         rates,
         succeeded_per_hour=totals.succeeded_in_hour.at(now),
         failed_per_hour=failed,
-        is_hour_partial=is_partial or now < totals.joined_at + HOUR,
+        is_hour_partial=is_partial or now < totals.blind_at + HOUR,
     )
 
 
@@ -123,7 +123,7 @@ def _unacked(target: ScheduledTarget, reports: Collection[TargetReport]) -> int 
     queue = target.definition.queue
     if not (queue and target.demand.is_known and target.definition.is_long_running):
         return None
-    if not (queue.library.prefetches or queue.management_url):
+    if not queue.library.prefetches or queue.management_url:  # RabbitMQ's count stops at 1
         return None
     answered = (one.row for one in reports if one.live and one.row.waiting_at is not None)
     newest = max(answered, key=lambda row: row.waiting_at or 0.0, default=None)

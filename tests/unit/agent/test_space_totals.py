@@ -1,6 +1,7 @@
 """The totals of a target in the whole space, from the counts in the rows."""
 
 import pytest
+from msgspec.structs import replace
 
 from vacnet.agent.space_totals import SpaceTotals
 from vacnet.api.workers import WorkTotals
@@ -8,17 +9,21 @@ from vacnet.decide.target_status import TargetReport
 from vacnet.gossip.rows import TargetRow, initial_window
 from vacnet.gossip.worker_rows import Work
 
+OLD = "an older release that runs a machine"
 
-def followed(*looks):
-    """Each look has the work of each host. The host `own` looks, once a second."""
+
+def followed(*looks, seconds=1, has_silent=False):
+    """Each look has the work of each host. The host `own` looks."""
     totals = SpaceTotals()
-    for now, look in enumerate(looks):
+    for number, look in enumerate(looks):
+        now = number * seconds
+        row = TargetRow(target="t", window=initial_window(0), waiting_at=now)
         rows = {
-            name: TargetRow(target="t", window=initial_window(0), work=work, waiting_at=now)
+            name: replace(row, machines_running=1) if work is OLD else replace(row, work=work)
             for name, work in look.items()
         }
         reports = [TargetReport(name, live=True, keeps_tickets=True, row=row) for name, row in rows.items()]
-        totals.follow(reports, "own", now)
+        totals.follow(reports, "own", now, has_silent=has_silent)
     return totals
 
 
@@ -54,10 +59,37 @@ def failed(jobs, **more):
             WorkTotals(misses=2),
             id="the broker has lost counts",
         ),
+        pytest.param(
+            [{"a": failed(100, is_whole_queue=True)}, {"a": failed(9_000_000, is_whole_queue=True)}],
+            WorkTotals(misses=2),
+            id="another broker has other counts",
+        ),
+        pytest.param(
+            [
+                {"own": failed(100, is_whole_queue=True)},
+                {"own": failed(5), "b": failed(105, is_whole_queue=True)},
+            ],
+            WorkTotals(failed=5, misses=1),
+            id="a host has counted what the broker has",
+        ),
+        pytest.param(
+            [{"a": OLD}, {"a": failed(5000)}],
+            WorkTotals(misses=2),
+            id="its first row came through an older release",
+        ),
     ],
 )
 def test_each_job_counts_once(looks, expected):
     assert followed(*looks).totals == expected
+
+
+def test_hosts_count_again_once_nobody_polls_the_counts_of_the_broker():
+    totals = followed({"own": failed(100, is_whole_queue=True)}, {"own": failed(5)}, seconds=120)
+    assert totals.totals.failed == 5
+
+
+def test_jobs_may_be_missing_while_machines_are_silent():
+    assert followed({"own": failed(3)}, has_silent=True).totals == WorkTotals(failed=3, misses=1)
 
 
 def test_the_failures_of_an_hour_outlast_their_host():

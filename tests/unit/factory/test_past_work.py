@@ -17,6 +17,7 @@ from vacnet.api.work import TARGETS_MAX
 from vacnet.api.workers import CpuUse, JobRates, WorkTotals
 from vacnet.console.history import history_view
 from vacnet.console.plot import measures
+from vacnet.factory.past import incidents
 from vacnet.factory.past import timeline as condensing
 from vacnet.factory.past.snapshots import FILE, SnapshotContent, Snapshots, packed
 from vacnet.problems import Problem
@@ -107,11 +108,24 @@ async def test_after_a_restart_the_totals_go_on_and_are_partial(tmp_path):
     ]
 
 
+async def test_the_jobs_of_a_gap_make_no_peak_and_the_plot_says_that_some_are_missing(tmp_path):
+    store(tmp_path, steady, [*range(0, 101, 10), *range(400, 501, 10)])
+    found = await ask(tmp_path, 600)
+    assert found.points[0].by_target["mail"].succeeded == pytest.approx(600)
+    assert measures.plotted(found, measures.DONE, timeline_of((), 0, 1, 1)).note == "partial for mail"
+
+
+def test_joined_incidents_end_with_the_last():
+    long, short = (incidents.gap(*times, OWN) for times in ((1, 900), (50, 60)))
+    assert incidents.joined([long, short]) == [long]
+
+
 async def test_a_step_has_a_bounded_number_of_targets(tmp_path):
     store(tmp_path, lambda seconds: space(*(target(f"t{seconds}-{n}") for n in range(40))), (0, 10, 20))
     by_target = (await ask(tmp_path, 30)).points[0].by_target
     assert len(by_target) == TARGETS_MAX
     assert by_target[OTHERS].processor_seconds == pytest.approx(20 * (80 - TARGETS_MAX + 1))
+    assert all(one.is_partial for one in by_target.values())
 
 
 def night(seconds):

@@ -21,6 +21,8 @@ SHORTEST_SECONDS = 10.0
 """A rate is unknown until jobs were counted for so long."""
 SAMPLE_SECONDS = 120.0
 """Unknown results are estimated from the known ones of this time."""
+SAMPLE_MIN = 10
+"""From fewer, a single failure could look like an outage."""
 
 
 class RecentCount(msgspec.Struct):
@@ -95,9 +97,9 @@ class Estimate(msgspec.Struct):
         self._retried.add(new.retried, now)
 
     def divide(self, attempts: int, now: float) -> tuple[int, int] | None:
-        """Return how many have probably succeeded and failed; None if no result is known."""
+        """Return how many have probably succeeded and failed; None if too few results are known."""
         succeeded, failed, retried = (one.at(now) for one in (self._succeeded, self._failed, self._retried))
-        if not (known := succeeded + failed + retried):
+        if (known := succeeded + failed + retried) < SAMPLE_MIN:
             return None
         good = self._parts[0] + attempts * succeeded / known
         bad = self._parts[1] + attempts * failed / known

@@ -70,15 +70,13 @@ def plotted(history: WorkHistory, measure: Measure, processors: Timeline) -> Plo
     )
     timeline = replace(processors, since=history.since, step_seconds=history.step_seconds, points=points)
     known = {name for one in rates if one for name in one}
-    running = (
-        name
-        for point in history.points
-        if point
-        for name, one in point.by_target.items()
-        if one.processor_seconds
-    )
-    missing = sorted(set(running) - known)
-    return Plotted(title, f"unknown for {model.summarize_names(missing)}" if missing else "", timeline)
+    works = [one for point in history.points if point for one in point.by_target.items()]
+    doubts = {"unknown": {name for name, one in works if one.processor_seconds} - known}
+    if measure.is_of_jobs:
+        doubts["partial"] = {name for name, one in works if one.is_partial} & known
+        doubts["estimated"] = {name for name, one in works if one.estimated}
+    notes = (f"{word} for {model.summarize_names(sorted(names))}" for word, names in doubts.items() if names)
+    return Plotted(title, "; ".join(notes), timeline)
 
 
 def _rates(point: WorkPoint, measure: Measure) -> dict[str, float]:

@@ -53,7 +53,8 @@ def joined(incidents: Iterable[Incident]) -> list[Incident]:
         key = one.kind, one.text, one.targets, one.kind != IncidentKind.WARNING and one.factories
         before = found[last[key]] if key in last else None
         if before and before.ended is not None and one.began <= before.ended + SAME_SECONDS:
-            found[last[key]] = _continued(before, one)
+            ended = one.ended and max(one.ended, before.ended)
+            found[last[key]] = replace(_continued(before, one), ended=ended)
         else:
             last[key] = len(found)
             found.append(one)

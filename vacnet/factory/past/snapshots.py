@@ -174,8 +174,9 @@ class Snapshots:
         """Return the space. A trouble that is new is asked about once, so that its cause is stored."""
         space = await source.space()
         known = self._troubles
-        self._troubles = {(one.name, one.target) for one in space.troubles or () if not one.said_by}
-        if self._troubles <= known or len(space.factories) > ASKING_FACTORIES_MAX:
+        self._troubles = {(one.name, one.target) for one in space.troubles or ()}
+        unsaid = {(one.name, one.target) for one in space.troubles or () if not one.said_by}
+        if unsaid <= known or len(space.factories) > ASKING_FACTORIES_MAX:
             return space
         return await source.space(in_words=True)
 

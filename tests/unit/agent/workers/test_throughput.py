@@ -101,17 +101,22 @@ def test_a_retry_has_neither_succeeded_nor_failed():
 
 
 def test_unheard_jobs_are_divided_like_the_sample_and_rare_failures_are_not_rounded_away():
-    sample = Ended(done=8, succeeded=7, failed=1, tells_failures=True)
+    sample = Ended(done=16, succeeded=14, failed=2, tells_failures=True)
     counts = heard((0, sample), *((now, Ended(done=1, unjudged=1)) for now in range(1, 17)))
-    assert counts.rates(17) == Rates(done=24, succeeded=21, failed=3, failed_in_hour=3, is_estimated=True)
+    assert counts.rates(17) == Rates(done=32, succeeded=28, failed=4, failed_in_hour=4, is_estimated=True)
     assert counts.estimated_total == 16
     assert counts.unjudged_total == 0
 
 
 def test_results_become_unknown_when_the_last_sample_is_two_minutes_old_and_known_with_the_next():
-    sample = Ended(done=1, succeeded=1, tells_failures=True)
+    sample = Ended(done=10, succeeded=10, tells_failures=True)
     counts = heard((0, sample), (120, Ended(done=5, unjudged=5)))
     assert counts.rates(120) == Rates(done=5)
     assert counts.unjudged_total == 5
     counts.add(sample, 121)
     assert counts.rates(121).failed == 0
+
+
+def test_nothing_is_estimated_from_a_few_results():
+    counts = heard((0, Ended(done=1, failed=1, tells_failures=True)), (1, Ended(done=50, unjudged=50)))
+    assert counts.failed_total == 1
