@@ -38,6 +38,12 @@ def probe_curl() -> str:
     return _runs("curl", "curl")
 
 
+def probe_mail() -> str:
+    """Return why there can be no mail server on loopback; empty when there can."""
+    is_installed = Path("/usr/lib/python3/dist-packages/aiosmtpd").is_dir()
+    return "" if is_installed else "aiosmtpd is not installed: sudo apt-get install python3-aiosmtpd"
+
+
 def probe_registry() -> str:
     """Return why there can be no registry with images for CI jobs; empty when there can."""
     return lacks({"docker-registry": "docker-registry", "docker": "docker.io", "busybox": "busybox-static"})

@@ -34,6 +34,7 @@ from tests.engines.probe import (
     probe_curl,
     probe_libvirt,
     probe_lintian,
+    probe_mail,
     probe_nftables,
     probe_node,
     probe_nspawn,
@@ -139,6 +140,7 @@ ENGINES: Mapping[str, Engine] = {
         Engine(name="journald", probe=probe_journald, packages=("systemd",)),
         Engine(name="libvirt", probe=probe_libvirt, packages=LIBVIRT_PACKAGES, start=means_of_libvirt),
         Engine(name="lintian", probe=probe_lintian, packages=("lintian",), on_demand=True),
+        Engine(name="mail", probe=probe_mail, packages=("python3-aiosmtpd",), on_demand=True),
         Engine(
             name="nftables",
             probe=probe_nftables,

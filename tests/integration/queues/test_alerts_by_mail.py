@@ -3,7 +3,6 @@
 import email
 import email.policy
 import re
-import subprocess
 import tomllib
 
 import pytest
@@ -11,11 +10,15 @@ import pytest
 from tests.integration.factory.test_drain import vacnet
 from tests.integration.pages.blocks import ROOT
 from tests.integration.queues.brokers import PASSWORD, Redis
-from tests.left_out import leave_out
 from tools.space.space import Space, free_ports
 from tools.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.engine("redis"), pytest.mark.timeout(1200)]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.engine("redis"),
+    pytest.mark.engine("mail"),
+    pytest.mark.timeout(1200),
+]
 
 PATIENCE_SECONDS = 300
 SERVER = ("/usr/bin/python3", "-m", "aiosmtpd")
@@ -53,8 +56,6 @@ class Mails:
     """A mail server on loopback, and the manual's setting that sends to it."""
 
     def __init__(self, site):
-        if subprocess.run([*SERVER, "--version"], capture_output=True, check=False).returncode:
-            leave_out("alerts by mail", "python3-aiosmtpd is not installed")
         (port,) = free_ports(1)
         self._box = site.directory / "mails"
         handler = ("-c", "aiosmtpd.handlers.Mailbox", self._box)

@@ -15,14 +15,11 @@ from tests.integration.queues.applications import Application
 from tests.integration.queues.brokers import PASSWORD, Redis
 from tests.integration.queues.reporting import NAME
 from tests.integration.queues.test_redis import RIGHTS, add_user
-from tests.unit.agent.long_running import builders
 from tools.waiting import eventually
 from vacnet.agent.long_running.phase import Phase
 from vacnet.agent.workers.news import Results
 from vacnet.brokers.connections import BYTES_MAX
 from vacnet.brokers.workers import subscription
-from vacnet.decide.job_record import RECORD_JOBS
-from vacnet.factory.host import boot_seconds
 from vacnet.factory.reports import reader
 
 pytestmark = [pytest.mark.engine("redis"), pytest.mark.engine("workers"), pytest.mark.slow]
@@ -44,13 +41,6 @@ def kill_the_job(site, app, worker):
 
 def listeners(redis):
     return int(redis.run("pubsub", "numsub", TASKS).split()[-1])
-
-
-def fill_record(host):
-    busy = builders.worker(activity=builders.reporting(succeeded=RECORD_JOBS))
-    succession = host.rollout.judge.succession
-    succession.follow_revision(busy.definition.revision, is_accepted=True)
-    succession.read_reports([busy], boot_seconds(), is_judging=False)
 
 
 async def rolling_out(host, *flags):
@@ -104,13 +94,13 @@ async def test_each_attempt_of_celery_counts_for_its_own_machine(site, reporter)
     assert (await host.until(without_events, done=1)).results is None
     app.submit(FAILS)
     run_in(app, "import celery_app; celery_app.app.send_task('removed'); celery_app.retried.delay()")
-    await host.until(machine, results=Results(1, 5))
+    await host.until(machine, results=Results(1, 5, retried=2))
     kill_the_job(site, app, worker)
-    await host.until(machine, results=Results(1, 6))
+    await host.until(machine, results=Results(1, 6, retried=2))
     assert redis.run("acl", "log") == ""
 
 
-async def test_events_are_read_only_while_they_are_needed_and_count_once(site, reporter, monkeypatch):
+async def test_events_are_read_outside_rollouts_too_and_count_once(site, reporter, monkeypatch):
     monkeypatch.setattr(subscription, "RECONNECT_SECONDS", 0.0)
     redis = Redis(site)
     redis.run("config", "set", "repl-diskless-sync-delay", "0")
@@ -122,28 +112,20 @@ async def test_events_are_read_only_while_they_are_needed_and_count_once(site, r
     await host.until(machine)
     app.submit()
     await host.until(machine, results=Results(1, 0))
-    fill_record(host)
-    await host.until(machine, results=None)
-    await host.wait(lambda _: not listeners(redis))
-    host.rollout.progress.phase = Phase.REPLACING
     await host.wait(lambda _: listeners(redis) and listeners(replica))
     replica.process.send_signal(signal.SIGSTOP)  # so that it repeats the event in a later round
     app.submit(FAILS)
-    await host.until(machine, results=Results(0, 1))
+    await host.until(machine, results=Results(1, 1))
     replica.process.send_signal(signal.SIGCONT)
     app.submit()
-    news = await host.wait(lambda news: news.reports[0].results.succeeded)
-    assert news.reports[0].results == Results(1, 1)
-    host.rollout.progress.phase = Phase.IDLE
-    await host.until(machine, results=None)
-    await host.wait(lambda _: not listeners(redis))
+    news = await host.wait(lambda news: news.reports[0].results.succeeded > 1)
+    assert news.reports[0].results == Results(2, 1)
 
 
 async def test_the_start_of_the_first_new_worker_begins_the_reading(site, reporter, monkeypatch):
     monkeypatch.setattr(reader, "until_tick", lambda _: HOUR)
     redis = Redis(site)
     host = reporter(Application(site, "celery", redis.url))
-    fill_record(host)
     running = asyncio.create_task(host.reader.run())
     host.rollout.progress.phase = Phase.REPLACING
     host.add_machine()
