@@ -88,7 +88,7 @@ class _Replay(ABC):
 
 
 class _Celery(_Replay):
-    """Workers with `-E`. Tasks are acknowledged when they end, which leaves more for the factories to read."""
+    """Workers with `-E`. Tasks are acknowledged when they end, so the factories have more to read."""
 
     CHANNEL = "/0.celeryev/worker.heartbeat"
     TASKS = "/0.celeryev/task.multi"

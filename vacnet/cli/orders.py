@@ -66,7 +66,7 @@ app = group("target")
 def hold(
     target: Annotated[str, TARGET], /, *, reason: str, space: bool = False, options: FactoryOptions = LOCAL
 ) -> None:
-    """Stop starting new workers of a target. Running workers continue.
+    """Stop starting new workers of a target. Long-running ones finish their jobs and exit.
 
     The hold applies to this host, or to all hosts if you use --space. It stays in
     effect across restarts and reboots, until you run `vacnet target release`.

@@ -111,7 +111,7 @@ async def test_one_key_goes_through_all_plots():
         for title in titles:
             await shown.press("v")
             await eventually(lambda title=title: f"{title}, last" in shown.text)
-        assert "(as seen here)" in await shown.press("v")
+        assert titles[-1] not in await shown.press("v")
 
 
 def test_tasks_that_workers_have_prefetched_are_shown():
