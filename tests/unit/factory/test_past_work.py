@@ -149,6 +149,7 @@ def night(seconds):
     return space(mail, reports, other=other, troubles=troubles)
 
 
+@pytest.mark.usefixtures("utc")
 async def test_each_incident_is_told_once_with_its_times(tmp_path):
     store(tmp_path, night, range(0, 1201, 10))
     found = await ask(tmp_path, 1200)
