@@ -54,6 +54,7 @@ _ROOMS: Final = (
     "vacnet.api.rules",
     "vacnet.api.status",
     "vacnet.api.vetoes",
+    "vacnet.api.workers",
     "vacnet.decide.",
     "vacnet.gossip.",
     "vacnet.config.",
