@@ -9,7 +9,7 @@ import pytest
 
 from tests.unit.machines.toy_engine import ToyEngine, ToyRuntime
 from tools.waiting import eventually
-from vacnet.agent.events import Event, MachineEnded, Notify, StartMachine, Ticket
+from vacnet.agent.events import Event, MachineEnded, MachinesRead, Notify, StartMachine, Ticket
 from vacnet.config.engines import Model
 from vacnet.config.model import Target
 from vacnet.machines.driver import UnavailableError
@@ -87,6 +87,8 @@ class Harness:
     wanted: bool = True
     """Some target has a model that the engine makes."""
     events: list[Event] = field(default_factory=list)
+    readings: list[MachinesRead] = field(default_factory=list)
+    """These come all the time, so they are kept apart from the events."""
     notes: list[Notify] = field(default_factory=list)
     host: HostIdentity = field(
         default_factory=lambda: HostIdentity(
@@ -98,6 +100,9 @@ class Harness:
         )
     )
 
+    def _receive(self, event):
+        (self.readings if isinstance(event, MachinesRead) else self.events).append(event)
+
     def new_manager(self, on_step=lambda _: None, intervals=(), drivers=()):
         if self.monkeypatch:
             for name, seconds in (FAST | dict(intervals)).items():
@@ -108,7 +113,7 @@ class Harness:
             state_directory=self.state,
             host=self.host,
             sources=self.sources,
-            send_to_agent=self.events.append,
+            send_to_agent=self._receive,
             notify=self.notes.append,
             clock=self.clock,
             on_step=on_step,

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests.unit.machines.harness import PROCESS
 from tools.waiting import eventually
-from vacnet.agent.events import MachinesMeasured, MachinesRead, Reading
+from vacnet.agent.events import MachinesMeasured, Reading
 from vacnet.agent.workers.news import Results
 from vacnet.config.model import Proof
 from vacnet.machines.driver import Usage
@@ -123,11 +123,11 @@ async def test_a_machine_that_ended_without_a_factory_has_the_cpu_time_in_the_re
 )
 async def test_the_jobs_that_a_machine_has_counted_are_read_with_its_cpu_time(harness, text, jobs):
     def readings():
-        return [event.readings["one"] for event in harness.events if isinstance(event, MachinesRead)]
+        return [event.readings["one"] for event in harness.readings]
 
     async with harness.running(harness.new_manager(intervals=ONLY_QUICK_ROUNDS)) as manager:
         await start(harness, manager, "one", 4.0)
         (Path(manager.live()[0].directory) / "joboutputs/job_counts").write_text(text)
-        harness.events.clear()
+        harness.readings.clear()
         await eventually(lambda: len(readings()) > 1)
         assert readings()[-1] == Reading(4.0, jobs)
