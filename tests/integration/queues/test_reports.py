@@ -52,7 +52,10 @@ async def test_each_machine_reports_its_own_jobs_beside_a_foreign_worker(site, r
     first, _ = host.start()
     done, failed = {"celery": (0, None), "rq": (0, 0), "sidekiq": (None, None)}[kind]
     results = Results(0, 0) if kind == "rq" else None
-    idle = WorkerReport(uuid=first.spec.uuid, running=0, done=done, failed=failed, results=results)
+    unheard = 0 if kind == "celery" else None
+    idle = WorkerReport(
+        uuid=first.spec.uuid, running=0, done=done, failed=failed, results=results, unheard=unheard
+    )
     assert await host.until(first) == idle
     long = app.submit(HOUR)
     await host.until(first, running=1, done=done)
@@ -83,9 +86,9 @@ async def test_a_machine_that_has_ended_reports_once_more_and_its_name_begins_an
     worker.wait()
     host.machines.remove(old)
     new = host.add_machine()
-    failed = 0 if kind == "rq" else None
+    failed, unheard = (0, None) if kind == "rq" else (None, 1)
     assert (await host.read()).reports == (
-        WorkerReport(uuid=old.spec.uuid, running=0, done=1, failed=failed),
+        WorkerReport(uuid=old.spec.uuid, running=0, done=1, failed=failed, unheard=unheard),
     )
     assert (await host.read()).reports == ()
     app.start_worker(wrapper=in_host(NAME))
