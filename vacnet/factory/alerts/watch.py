@@ -34,6 +34,8 @@ from vacnet.problems import Problem
 FILE = "alerts.json"
 LEDGER = "ledger"
 """The subject of a query for the ledger. Any other asks only whether there is a command."""
+APART_SECONDS = 3.0
+"""While senders wait for a dead one, their turns pass together. So they ask again, this far apart."""
 NO_COMMAND = Problem(
     "alert.no-command", "this factory has no alert_command", "set it in [factory], and wait a few seconds"
 )
@@ -118,19 +120,27 @@ class Alerts:
         ledger.look(sighting_of(await space(in_words=True)), boot_seconds())
         if not ledger.news():
             return
-        reports: list[Report] = []
-
-        def take(_name: str, report: Report) -> bool:
-            ledger.take(report, boot_seconds())
-            reports.append(report)
-            return True
-
-        others = (name for name in senders if name != self._name)
-        await ask_all(others, lambda name: self._ask(name, LEDGER, Report), take)
-        is_turn = ledger.is_turn(senders.index(self._name), boot_seconds())
-        if is_turn and not any(one.is_sending for one in reports):
+        place = senders.index(self._name)
+        others = [name for name in senders if name != self._name]
+        reports = await self._hear(others)
+        if 0 < len(reports) < len(others) and ledger.is_turn(place, boot_seconds()):
+            await asyncio.sleep(place * APART_SECONDS)
+            reports = await self._hear(list(reports))
+        if ledger.is_turn(place, boot_seconds()) and not any(one.is_sending for one in reports.values()):
             await self._tell(ledger)
         await asyncio.to_thread(self._save, _Saved(time.time(), ledger.report(boot_seconds())))
+
+    async def _hear(self, senders: list[str]) -> dict[str, Report]:
+        """Take in the ledgers of other senders, and return those that have arrived."""
+        reports = {}
+
+        def take(name: str, report: Report) -> bool:
+            self._ledger.take(report, boot_seconds())
+            reports[name] = report
+            return True
+
+        await ask_all(senders, lambda name: self._ask(name, LEDGER, Report), take)
+        return reports
 
     async def _tell(self, ledger: Ledger) -> None:
         news = ledger.news()
