@@ -22,14 +22,11 @@ LINE = "0123456789012345678901234567890123456789012345678901234567890"
 
 async def test_a_machine_that_fills_its_memory_ends_for_it(site):
     driver = site.driver()
-    spec = site.spec(f"exec {HOG}", memory_bytes=32 * MIB)
-    seen = await site.run(spec, driver)
+    seen = await site.run(site.spec(f"exec {HOG}", memory_bytes=32 * MIB), driver)
     assert seen.out_of_memory
     assert (seen.exit_code, seen.lost) == (137, "")
     assert (seen.memory_used_bytes, seen.memory_limit_bytes) == (32 * MIB, 32 * MIB)
-    # A restarted factory has missed the event, and a busy Docker 20.10 does not always record the kill.
-    is_recorded = site.inspect(spec.name)["State"]["OOMKilled"]
-    assert (await site.driver().list_machines())[seen.machine_id].out_of_memory is is_recorded
+    assert (await site.driver().list_machines())[seen.machine_id].out_of_memory
 
 
 async def test_a_payload_that_outlives_the_end_of_a_greedy_child_did_not_end_for_memory(site):
