@@ -15,26 +15,9 @@ from collections.abc import Collection, Iterable
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
-from vacnet.api.rules import Rule
+from vacnet.api.rules import UNFIT
 from vacnet.decide import host_order, placement
 from vacnet.decide.host_order import Fitness
-
-UNFIT = (
-    Rule.SHARE_NONE,
-    Rule.HOLD_HERE,
-    Rule.HEALTH_FAILED,
-    Rule.HEALTH_NOT_HERE,
-    Rule.VERSION_MISSED,
-    Rule.ENGINE_AWAY,
-    Rule.CLOUD_UNFIT,
-    Rule.CVMFS_AWAY,
-    Rule.CREDENTIALS_AWAY,
-    Rule.QUEUE_AWAY,
-    Rule.FILES_AWAY,
-    Rule.TARGET_NOT_MADE,
-    Rule.LOCAL_SUSPECT,
-)
-"""The constraints that last until something is repaired or released. A veto says so in its own row."""
 
 
 def fitness_of(check: StartCheck) -> Fitness:

@@ -93,6 +93,22 @@ LACKS_ROOM = frozenset(
     }
 )
 """Only room is missing, so a factory may keep some or take some back. With `FIT_NONE`, machines have it."""
+UNFIT = (
+    Rule.SHARE_NONE,
+    Rule.HOLD_HERE,
+    Rule.HEALTH_FAILED,
+    Rule.HEALTH_NOT_HERE,
+    Rule.VERSION_MISSED,
+    Rule.ENGINE_AWAY,
+    Rule.CLOUD_UNFIT,
+    Rule.CVMFS_AWAY,
+    Rule.CREDENTIALS_AWAY,
+    Rule.QUEUE_AWAY,
+    Rule.FILES_AWAY,
+    Rule.TARGET_NOT_MADE,
+    Rule.LOCAL_SUSPECT,
+)
+"""The constraints that last until something is repaired or released. A veto says so in its own row."""
 HOST_IN_USE = frozenset({Rule.FIT_NONE, Rule.SHARE_OTHER})
 """Other machines use the host. All is well with that if the target has its share."""
 NO_JOB_KNOWN = frozenset({Rule.QUEUE_UNANSWERED, Rule.QUEUE_EMPTY, Rule.QUEUE_SERVED, Rule.MINIMUM_MET})

@@ -13,7 +13,7 @@ from vacnet.api.answers import SpaceState, WhyState
 from vacnet.api.causes import OUTAGE
 from vacnet.api.client import ClientError
 from vacnet.api.conditions import Topic
-from vacnet.api.rules import Reason, Rule, advice_for
+from vacnet.api.rules import UNFIT, Reason, Rule, advice_for
 from vacnet.api.space import FactoryState
 from vacnet.api.vetoes import VETOES
 from vacnet.api.why import FactoryCounts, Why
@@ -26,23 +26,7 @@ ASKED_MAX = 8
 FAILURES_MAX = 2
 """A host that has only just died takes seconds to fail."""
 NO_ANSWER = "remote.no-answer"
-NOT_HERE = frozenset(
-    {
-        Rule.HOLD_HERE,
-        Rule.HEALTH_FAILED,
-        Rule.HEALTH_NOT_HERE,
-        Rule.VERSION_MISSED,
-        Rule.ENGINE_AWAY,
-        Rule.CLOUD_UNFIT,
-        Rule.CVMFS_AWAY,
-        Rule.CREDENTIALS_AWAY,
-        Rule.QUEUE_AWAY,
-        Rule.TARGET_NOT_MADE,
-        Rule.LOCAL_SUSPECT,
-        Rule.FIT_NEVER,
-        Rule.FILES_AWAY,
-    }
-)
+NOT_HERE = frozenset({*UNFIT, Rule.FIT_NEVER}) - {Rule.SHARE_NONE}
 """These keep a target from one host for long, and say nothing about the others."""
 NOWHERE = frozenset({Rule.SHARE_NONE, Rule.HOLD_SPACE})
 """The admin wants no machines, so nothing else is the cause."""

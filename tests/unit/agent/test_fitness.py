@@ -43,7 +43,7 @@ def test_a_constraint_of_the_daemon_makes_a_host_unfit_unless_it_passes(rule):
     host = OneHost()
     host.report(blocked={rule: {"t": PROBLEM}})
     assert fitness_of(host.check()) is (Fitness.FIT if rule in PASSING else Fitness.UNFIT), (
-        "add the rule to UNFIT in vacnet/agent/fitness.py or, if it ends by itself, to PASSING in this file"
+        "add the rule to UNFIT in vacnet/api/rules.py or, if it ends by itself, to PASSING in this file"
     )
 
 

@@ -18,6 +18,7 @@ from textual.binding import Binding, BindingType
 from textual.screen import ModalScreen
 from textual.widgets import RichLog, Static
 
+from vacnet.console.dashboard.pane import SCROLL_KEYS
 from vacnet.console.model import clean
 
 LINES_KEPT = 2_000
@@ -74,15 +75,7 @@ class LogPopup(ModalScreen[None]):
     LogPopup RichLog { scrollbar-size-vertical: 1; }
     """
     AUTO_FOCUS = ""
-    BINDINGS: ClassVar[list[BindingType]] = [
-        Binding("escape,q", "dismiss", "close"),
-        Binding("down,j", "scroll(1)", show=False),
-        Binding("up,k", "scroll(-1)", show=False),
-        Binding("pagedown,space", "scroll(15)", show=False),
-        Binding("pageup", "scroll(-15)", show=False),
-        Binding("home", "scroll(-1000000)", show=False),
-        Binding("end", "scroll(1000000)", show=False),
-    ]
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("escape,q", "dismiss", "close"), *SCROLL_KEYS]
 
     def __init__(self, title: str, command: Sequence[str]) -> None:
         """Run `command` until the user closes this. The title may come from outside."""

@@ -353,17 +353,22 @@ class Pane(Lines):
         self.post_message(self.Scrolled(self, -WHEEL_LINES))
 
 
+SCROLL_KEYS = (
+    Binding("down,j", "scroll(1)", show=False),
+    Binding("up,k", "scroll(-1)", show=False),
+    Binding("pagedown,space", "scroll(15)", show=False),
+    Binding("pageup", "scroll(-15)", show=False),
+    Binding("home", "scroll(-1000000)", show=False),
+    Binding("end", "scroll(1000000)", show=False),
+)
+
+
 class TextPopup(ModalScreen[None]):
     """A text that is shown until the user closes it."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q,enter", "dismiss", "close"),
-        Binding("down,j", "scroll(1)", show=False),
-        Binding("up,k", "scroll(-1)", show=False),
-        Binding("pagedown,space", "scroll(15)", show=False),
-        Binding("pageup", "scroll(-15)", show=False),
-        Binding("home", "scroll(-1000000)", show=False),
-        Binding("end", "scroll(1000000)", show=False),
+        *SCROLL_KEYS,
         Binding("c", "copy", "copy"),
     ]
 
