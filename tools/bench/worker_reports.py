@@ -124,8 +124,9 @@ class _Celery(_Replay):
 
     def _finish(self, pipe: Any, worker: int, job: str) -> None:
         pipe.zrem("unacked_index", job).hdel("unacked", job)
+        tag = self._envelope["properties"]["delivery_tag"]
         for message in self._messages[worker]:
-            pipe.publish(self.TASKS, message)
+            pipe.publish(self.TASKS, message.replace(tag, job))  # factories drop messages that are equal
 
     def _step(self, pipe: Any, step: int) -> None:
         steps, busy = round(HEARTBEAT_SECONDS / STEP_SECONDS), {worker for worker, _ in self._busy}
