@@ -155,6 +155,8 @@ local SHAPES = {
         { "oldest_seconds", "int" },
         { "succeeded_per_minute", "int" },
         { "is_estimated", "bool" },
+        { "unacked", "int" },
+        { "is_unacked_partial", "bool" },
     },
     Replaced = {
         { "streak", "int" },

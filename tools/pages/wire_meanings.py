@@ -172,6 +172,8 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             "those of `done_per_minute` that succeeded; nil if all that did not fail",
         ),
         "is_estimated": ("", "some of the results were estimated"),
+        "unacked": ("jobs", "that workers held at that answer; nil if `running` tells, or if unknown"),
+        "is_unacked_partial": ("", "the broker had more of them than were read"),
     },
     "Replaced": {
         "streak": ("machines", "faulty workers that the space has replaced in a row without helping"),

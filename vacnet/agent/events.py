@@ -13,7 +13,7 @@ from types import MappingProxyType
 import msgspec
 
 from vacnet.agent.host_facts import HostFacts
-from vacnet.agent.workers.news import QueueCounters, Results, WorkerChecked, WorkersReported
+from vacnet.agent.workers.news import QueueCounters, Results, Unacked, WorkerChecked, WorkersReported
 from vacnet.api.rules import Decision
 from vacnet.config.model import Target
 from vacnet.decide.host_failures import Suspicion
@@ -416,6 +416,7 @@ class QueueAnswered(msgspec.Struct, frozen=True):
     """For how long the oldest waiting job has waited, at least; None if that is unknown, or none waits."""
     counters: QueueCounters | None = None
     """Only of queues whose workers have no counters of their own."""
+    unacked: Unacked | None = None
 
 
 class QueueChanged(msgspec.Struct, frozen=True):

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from vacnet.agent.workers.throughput import HOUR, MINUTE, RecentCount
+from vacnet.api.work import LOW_CPU_EFFICIENCY, LOW_CPU_SECONDS
 from vacnet.api.workers import WorkTotals
 from vacnet.decide.target_status import TargetReport
 from vacnet.gossip.worker_rows import NO_WORK, Work
@@ -25,6 +26,30 @@ JOBS_PER_SECOND_MAX = 10_000
 _NOTHING = WorkTotals()
 
 
+class LowCpu(msgspec.Struct):
+    """Times how long pilots have used almost no CPU on average. Each new pilot is busy for a moment."""
+
+    _since: float = math.inf
+    _read_at: float = 0.0
+    _allowance: float = 0.0
+    """The CPU seconds that each processor may still use: at most an hour's, so that work soon shows."""
+
+    def follow(self, efficiency: float | None, now: float) -> float:
+        """Take a reading, or None if there are no pilots; return the seconds so far."""
+        if efficiency is None:
+            self._since = math.inf
+        elif self._since < math.inf:
+            saved = (LOW_CPU_EFFICIENCY - efficiency) * (now - self._read_at)
+            self._allowance = min(self._allowance + saved, LOW_CPU_EFFICIENCY * LOW_CPU_SECONDS)
+            if self._allowance < 0:
+                self._since = math.inf
+        elif efficiency < LOW_CPU_EFFICIENCY:
+            self._since = now
+            self._allowance = 0.0
+        self._read_at = now
+        return max(0.0, now - self._since)
+
+
 class SpaceTotals(msgspec.Struct):
     """One target."""
 
@@ -35,7 +60,7 @@ class SpaceTotals(msgspec.Struct):
     """When jobs last went uncounted."""
     blind_at: float = -math.inf
     """When a host last had jobs that cannot be followed from here."""
-    low_cpu_since: float = math.inf
+    low_cpu: LowCpu = msgspec.field(default_factory=LowCpu)
     _of_hosts: dict[str, Work] = msgspec.field(default_factory=dict)
     _of_queue: Work | None = None
     """The broker's counts, whichever host has polled them."""

@@ -174,6 +174,8 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     jobs_unacked: int | None = None
     """Tasks that workers have fetched but not acknowledged: prefetched ones, those of crashed workers and,
     with late acknowledgement, those that run. Null if the queue has no such tasks, or does not count them."""
+    is_unacked_partial: bool = False
+    """Whether there may be more, because Redis has too many to read them all."""
     totals: WorkTotals | None = None
     """Null in older releases."""
     cpu: CpuUse | None = None
@@ -184,6 +186,8 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     """Twice the number of the push that last changed what it runs, or an odd number after an edit."""
     restarts: int = 0
     """How often `vacnet target restart` was ordered."""
+    revision: str = ""
+    """Changes with what it runs on this host. Empty if that is not known yet, and with `--peer`."""
 
     @property
     def is_held_in_space(self) -> bool:

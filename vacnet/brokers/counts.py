@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 
 import msgspec
 
-from vacnet.agent.workers.news import QueueCounters
+from vacnet.agent.workers.news import QueueCounters, Unacked
 
 JOBS_MAX = 999_999_999
 """A larger answer counts as this, which fits into a target's row."""
@@ -26,6 +26,7 @@ class Count(msgspec.Struct, frozen=True):
     """Whether the server only has a copy of the queue, from which no worker can take jobs."""
     oldest_seconds: float | None = None
     counters: QueueCounters | None = None
+    unacked: Unacked | None = None
 
 
 class QueueName(msgspec.Struct, frozen=True):

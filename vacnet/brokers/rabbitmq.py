@@ -22,7 +22,7 @@ from aiormq.connection import TransportFactory
 from pamqp.constants import DOMAIN_REGEX
 from yarl import URL
 
-from vacnet.agent.workers.news import QueueCounters
+from vacnet.agent.workers.news import QueueCounters, Unacked
 from vacnet.brokers.connections import WRONG_PASSWORD, Link
 from vacnet.brokers.counts import COUNTER_MAX, Client, Count
 from vacnet.brokers.web import Endpoint
@@ -132,7 +132,9 @@ class RabbitClient(Client):
         own = {name: found[name] for name in self._names if name in found}
         acknowledged = sum(one.message_stats.ack for one in own.values())  # some workers acknowledge nothing
         counters = QueueCounters(min(acknowledged, COUNTER_MAX)) if acknowledged > 0 else None
-        return Count(waiting, running, has_moved, oldest_seconds=self._oldest_seconds(own), counters=counters)
+        unacked = Unacked(sum(one.messages_unacknowledged for one in own.values()))
+        oldest = self._oldest_seconds(own)
+        return Count(waiting, running, has_moved, oldest_seconds=oldest, counters=counters, unacked=unacked)
 
     def _oldest_seconds(self, found: dict[str, _Statistics]) -> float | None:
         now = time.time()

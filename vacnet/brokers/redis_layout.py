@@ -26,6 +26,8 @@ class Jobs(msgspec.Struct, frozen=True):
     running: int | None = None
     for_later: int = 0
     """Those that are not due, or may not be, but need some worker."""
+    is_running_partial: bool = False
+    """Whether workers hold more jobs than were read."""
 
     @property
     def held(self) -> int:

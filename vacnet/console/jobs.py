@@ -72,7 +72,8 @@ def done_column(targets: Iterable[TargetState]) -> Column:
 
 
 def job_cells(target: TargetState) -> dict[str, Cell]:
-    unacked = {UNACKED.key: cell(target.jobs_unacked)} if target.jobs_unacked else {}
+    held = at_least(target.jobs_unacked or None, is_partial=target.is_unacked_partial)
+    unacked = {UNACKED.key: cell(held)} if held else {}
     if (known := target.jobs) is None:
         return unacked
     is_hour_partial = known.is_partial or known.is_hour_partial
@@ -151,7 +152,9 @@ def _sums(targets: Sequence[TargetState], *, brief: bool) -> Iterator[tuple[str,
     is_partial = any(one.workers_unreported for one in queues) or lacks(lambda one: one.jobs_running)
     if not (brief and done and ended):
         yield at_least(total(lambda one: one.jobs_running), is_partial=is_partial), Tone.STRONG, " running"
-    yield str(total(lambda one: one.jobs_unacked) or ""), Tone.STRONG, " unacked"
+    is_partial = any(one.is_unacked_partial for one in queues)
+    unacked = total(lambda one: one.jobs_unacked) or None
+    yield at_least(unacked, is_partial=is_partial), Tone.STRONG, " unacked"
     waiting = at_least(total(lambda one: one.waiting), is_partial=lacks(lambda one: one.waiting))
     yield waiting, Tone.STRONG, f" waiting{_oldest(queues, is_named=len(queues) > 1 and not brief)}"
 

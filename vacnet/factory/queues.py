@@ -140,7 +140,13 @@ class QueueAsker:
             self._note_failure(name, source, _of_target(name, error.problem))
         else:
             answer = QueueAnswered(
-                name, count.waiting, count.running, count.has_moved, count.oldest_seconds, count.counters
+                name,
+                count.waiting,
+                count.running,
+                count.has_moved,
+                count.oldest_seconds,
+                count.counters,
+                count.unacked,
             )
             if failure := self._failures.get(name):
                 failure.course.note(self._clock(), fails=False)

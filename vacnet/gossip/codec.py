@@ -165,10 +165,20 @@ def _lost_to_wire(lost: Lost) -> WireLost:
 
 
 def _jobs_to_wire(jobs: Jobs) -> WireJobs:
-    numbers = jobs.done_per_minute, jobs.failed_per_minute, jobs.failed_per_hour, jobs.oldest_seconds
-    done, failed, failed_per_hour, oldest = (None if one is None else clamp(one) for one in numbers)
-    succeeded = None if jobs.succeeded_per_minute is None else clamp(jobs.succeeded_per_minute)
-    return WireJobs(done, failed, failed_per_hour, jobs.is_whole_queue, oldest, succeeded, jobs.is_estimated)
+    def clamped(number: int | None) -> int | None:
+        return None if number is None else clamp(number)
+
+    return WireJobs(
+        done_per_minute=clamped(jobs.done_per_minute),
+        failed_per_minute=clamped(jobs.failed_per_minute),
+        failed_per_hour=clamped(jobs.failed_per_hour),
+        is_whole_queue=jobs.is_whole_queue,
+        oldest_seconds=clamped(jobs.oldest_seconds),
+        succeeded_per_minute=clamped(jobs.succeeded_per_minute),
+        is_estimated=jobs.is_estimated,
+        unacked=clamped(jobs.unacked),
+        is_unacked_partial=jobs.is_unacked_partial,
+    )
 
 
 def _work_to_wire(work: Work) -> WireWork:

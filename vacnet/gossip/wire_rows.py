@@ -144,6 +144,8 @@ class WireJobs(Struct, array_like=True, frozen=True, gc=False):
     oldest_seconds: U32 | None
     succeeded_per_minute: U32 | None = None
     is_estimated: bool = False
+    unacked: U32 | None = None
+    is_unacked_partial: bool = False
 
 
 class WireWork(Struct, array_like=True, frozen=True, gc=False):

@@ -41,6 +41,9 @@ class Jobs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     succeeded_per_minute: int | None = None
     """None also if it is the difference of the first two, as it is without retries."""
     is_estimated: bool = False
+    unacked: int | None = None
+    """The messages that workers held at that answer; None if the row's `running` tells, or nothing does."""
+    is_unacked_partial: bool = False
 
 
 class Replaced(msgspec.Struct, frozen=True, kw_only=True, gc=False):

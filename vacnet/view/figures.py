@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Collection
 
 from msgspec.structs import replace
 
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.space_totals import SpaceTotals
+from vacnet.agent.workers.news import Unacked
 from vacnet.agent.workers.throughput import HOUR
 from vacnet.api.space import TargetState
-from vacnet.api.work import LOW_CPU_EFFICIENCY
 from vacnet.api.workers import CpuUse, JobRates
 from vacnet.decide.target_status import TargetReport, TargetStatus
 from vacnet.gossip.rows import TargetRow
@@ -33,10 +32,12 @@ def with_figures(shown: TargetState, target: ScheduledTarget, totals: SpaceTotal
     queue = target.definition.queue
     if queue and rates.oldest_seconds is not None:
         rates = replace(rates, is_oldest_partial=not queue.library.notes_job_times)
+    unacked = _unacked(target, reports)
     return replace(
         shown,
         jobs=None if rates == _NO_RATES else rates,
-        jobs_unacked=_unacked(target, reports),
+        jobs_unacked=unacked.count if unacked else None,
+        is_unacked_partial=bool(unacked and unacked.is_partial),
         totals=totals.totals,
         cpu=_cpu_use(target, reports, totals, now),
     )
@@ -119,15 +120,18 @@ def _with_hour(rates: JobRates, target: ScheduledTarget, totals: SpaceTotals, no
     )
 
 
-def _unacked(target: ScheduledTarget, reports: Collection[TargetReport]) -> int | None:
+def _unacked(target: ScheduledTarget, reports: Collection[TargetReport]) -> Unacked | None:
     queue = target.definition.queue
-    if not (queue and target.demand.is_known and target.definition.is_long_running):
-        return None
-    if not queue.library.prefetches or queue.management_url:  # RabbitMQ's count stops at 1
+    if not (
+        queue and queue.library.prefetches and target.demand.is_known and target.definition.is_long_running
+    ):
         return None
     answered = (one.row for one in reports if one.live and one.row.waiting_at is not None)
     newest = max(answered, key=lambda row: row.waiting_at or 0.0, default=None)
-    return newest.running if newest and newest.running >= 0 else None
+    if newest and newest.jobs and newest.jobs.unacked is not None:
+        return Unacked(newest.jobs.unacked, newest.jobs.is_unacked_partial)
+    # With RabbitMQ, an older release counts at most one job as running.
+    return Unacked(newest.running) if newest and newest.running >= 0 and not queue.management_url else None
 
 
 def _cpu_use(
@@ -140,13 +144,8 @@ def _cpu_use(
             percents += one.row.processors_running * work.cpu_percent
     definition = target.definition
     waits_by_design = definition.is_long_running or definition.spare_machines or definition.gpus
-    if not processors or waits_by_design or percents >= 100 * LOW_CPU_EFFICIENCY * processors:
-        totals.low_cpu_since = math.inf
-    else:
-        totals.low_cpu_since = min(totals.low_cpu_since, now)
-    if not processors:
+    efficiency = round(percents / processors / 100, 3) if processors else None
+    low_seconds = totals.low_cpu.follow(None if waits_by_design else efficiency, now)
+    if efficiency is None:
         return None
-    efficiency = round(percents / processors / 100, 3)
-    return CpuUse(
-        efficiency=efficiency, processors=processors, low_seconds=max(0.0, now - totals.low_cpu_since)
-    )
+    return CpuUse(efficiency=efficiency, processors=processors, low_seconds=low_seconds)

@@ -282,6 +282,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             probe_in=self._shortages.probe_in(target),
             version=max(target.space.totals.maxima.version, target.row.version if target.row else 0),
             restarts=target.local.restarts,
+            revision=definition.revision.hex(),
         )
 
     @cached_property

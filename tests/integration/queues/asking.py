@@ -37,8 +37,8 @@ class Asker:
         self.counter = QueueCounter(lambda: self.changes.put_nowait(None))
 
     async def count(self):
-        """Return the answer without its age and counters."""
-        return replace(await self.ask(), oldest_seconds=None, counters=None)
+        """Return the answer without the figures that no decision uses."""
+        return replace(await self.ask(), oldest_seconds=None, counters=None, unacked=None)
 
     async def ask(self):
         return await self.counter.count(
@@ -51,7 +51,7 @@ class Asker:
         while True:
             count = await self.ask()
             if all(getattr(count, field) == value for field, value in wanted.items()):
-                return replace(count, oldest_seconds=None, counters=None)
+                return replace(count, oldest_seconds=None, counters=None, unacked=None)
             assert time.monotonic() < end, count
             await asyncio.sleep(0.05)
 

@@ -18,7 +18,7 @@ from tests.integration.examples.site import Site
 from tests.integration.queues.applications import Application
 from tests.integration.queues.asking import PATIENCE_SECONDS, uncounted
 from tests.integration.queues.brokers import PASSWORD, RabbitMq
-from vacnet.agent.workers.news import QueueCounters
+from vacnet.agent.workers.news import QueueCounters, Unacked
 from vacnet.brokers.counts import Count
 
 pytestmark = [pytest.mark.engine("rabbitmq"), pytest.mark.engine("workers"), pytest.mark.slow]
@@ -45,7 +45,7 @@ async def test_the_broker_says_what_waits_and_the_management_api_the_rest(site, 
     app.start_worker()
     await plain.until(waiting=0, has_moved=True)
     site.wait(lambda: len(app.ended()) == 2, "the jobs end")
-    await full.until(waiting=0, running=1, has_moved=False)
+    await full.until(waiting=0, running=1, has_moved=False, unacked=Unacked(3 if kind == "celery" else 0))
     app.submit()
     await full.until(waiting=0, has_moved=True)
 

@@ -120,6 +120,12 @@ def test_tasks_that_workers_have_prefetched_are_shown():
     assert sums(target) == ["Jobs: 4 running", "16 unacked", "0 waiting"]
 
 
+def test_prefetched_tasks_that_were_not_all_read_are_marked():
+    target = replace(TARGETS[0], jobs=None, jobs_running=4, jobs_unacked=2000, is_unacked_partial=True)
+    assert job_cells(target)["unacked"].text == "2000+"
+    assert "2000+ unacked" in sums(target)
+
+
 def test_a_sum_says_that_it_lacks_a_target_whose_workers_do_not_report():
     billing = BY_NAME["billing"]
     assert sums(billing, BY_NAME["imports"]) == ["Jobs: 12 done/min", "0 failed/h", "1 running", "0 waiting"]

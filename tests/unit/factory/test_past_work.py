@@ -173,3 +173,19 @@ async def test_a_short_absence_and_a_short_wait_are_no_incidents(tmp_path):
 
     store(tmp_path, hiccup, range(0, 61, 10))
     assert (await ask(tmp_path, 60)).incidents == ()
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "texts"),
+    [
+        pytest.param({}, {"revision": "b", "version": 2}, ["deployed by push 1"], id="the first push"),
+        pytest.param({"version": 3}, {"revision": "b"}, ["changed on a host"], id="a second edit"),
+        pytest.param({"pipe": "lhcb"}, {"revision": "b"}, ["changed by its pipe"], id="a pipe"),
+        pytest.param({}, {"revision": "b", "restarts": 1}, ["restarted"], id="a restart"),
+        pytest.param({"revision": ""}, {"revision": "a", "version": 8}, [], id="this factory has started"),
+    ],
+)
+def test_each_change_of_a_target_is_a_deployment(before, after, texts):
+    first = target(**{"revision": "a"} | before)
+    lasting, _ = incidents.follow({}, space(first), space(replace(first, **after)))
+    assert [one.text for one in lasting.values()] == texts

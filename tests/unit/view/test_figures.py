@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from tests.unit.agent.small_space import NOW, OPEN, SmallSpace, make_queue, make_row, make_target
 from vacnet.agent.fitness import is_unusable
 from vacnet.agent.host_facts import EVERY_TARGET
-from vacnet.agent.space_totals import SpaceTotals
+from vacnet.agent.space_totals import LowCpu, SpaceTotals
 from vacnet.api.processors import count_processors
 from vacnet.api.rules import Rule
 from vacnet.api.workers import CpuUse
@@ -48,6 +48,14 @@ def test_only_pilots_are_timed_while_they_use_almost_no_cpu(target, percent, low
     space.add_factory("a", using(4, percent))
     view(space, totals)
     assert view(space, totals, NOW + 10).targets[0].cpu.low_seconds == low_seconds
+
+
+@pytest.mark.parametrize(("busy_minutes", "low_minutes"), [(1, 600), (4, 0)])
+def test_a_busy_moment_does_not_end_the_time_of_low_cpu_but_real_work_does(busy_minutes, low_minutes):
+    low_cpu = LowCpu()
+    readings = [0.01] * (601 - busy_minutes) + [1.0] * busy_minutes
+    seconds = [low_cpu.follow(one, 60 * minute) for minute, one in enumerate(readings)]
+    assert seconds[-1] == 60 * low_minutes
 
 
 def test_the_failures_of_the_last_hour_do_not_shrink_when_their_host_restarts():

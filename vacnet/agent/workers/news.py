@@ -69,6 +69,14 @@ class WorkerChecked(msgspec.Struct, frozen=True):
     """Whether it is the image's own check, and not `worker_health_command`. That replaces no worker."""
 
 
+class Unacked(msgspec.Struct, frozen=True):
+    """The messages that workers hold, where the count of running jobs does not tell."""
+
+    count: int
+    is_partial: bool = False
+    """Whether the broker has more than were read."""
+
+
 class QueueCounters(msgspec.Struct, frozen=True):
     """What a broker has counted for all workers of a target's queues. Only differences matter."""
 

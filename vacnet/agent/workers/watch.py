@@ -12,7 +12,7 @@ from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.asking import VALID_PERIODS
 from vacnet.agent.space_target import SpaceTarget
 from vacnet.agent.workers.activity import Waiting
-from vacnet.agent.workers.news import QueueCounters, Results, WorkerReport, WorkersReported
+from vacnet.agent.workers.news import QueueCounters, Results, Unacked, WorkerReport, WorkersReported
 from vacnet.agent.workers.replacements import Replacements
 from vacnet.agent.workers.throughput import Ended, Throughput
 from vacnet.config.libraries.recognise import is_silent_while_busy
@@ -45,6 +45,7 @@ class WorkerWatch(msgspec.Struct):
     _valid_until: float = math.inf
     _answer_valid_until: float = math.inf
     _oldest_seconds: float | None = None
+    _unacked: Unacked | None = None
 
     def read_reports(self, event: WorkersReported, space: SpaceTarget, now: float) -> bool:
         """Follow the reports; return whether a worker may have to leave because of them."""
@@ -93,7 +94,8 @@ class WorkerWatch(msgspec.Struct):
         counters = answer.counters
         self.counters = counters
         self._oldest_seconds = answer.oldest_seconds
-        has_news = counters is not None or answer.oldest_seconds is not None
+        self._unacked = answer.unacked
+        has_news = any(one is not None for one in (counters, answer.oldest_seconds, answer.unacked))
         self._answer_valid_until = now + VALID_PERIODS * work_seconds if has_news else math.inf
         if counters:
             before, after = (Ended.of_counters(one.done, one.failed) for one in (last or counters, counters))
@@ -106,6 +108,7 @@ class WorkerWatch(msgspec.Struct):
         if now >= self._answer_valid_until:  # another factory polls now
             self.counters = None
             self._oldest_seconds = None
+            self._unacked = None
             self._answer_valid_until = math.inf
             self.of_queue.lose_track()
         if now >= self._valid_until:
@@ -124,7 +127,8 @@ class WorkerWatch(msgspec.Struct):
     def jobs(self, now: float) -> Jobs | None:
         is_whole_queue = self.counters is not None
         rates = (self.of_queue if is_whole_queue else self.of_workers).rates(now)
-        if rates.done is None and self._oldest_seconds is None:
+        unacked = self._unacked
+        if rates.done is None and self._oldest_seconds is None and unacked is None:
             return None
         is_plain = rates.succeeded == (rates.done or 0) - (rates.failed or 0)
         return Jobs(
@@ -135,6 +139,8 @@ class WorkerWatch(msgspec.Struct):
             is_estimated=rates.is_estimated,
             is_whole_queue=is_whole_queue,
             oldest_seconds=None if self._oldest_seconds is None else int(self._oldest_seconds),
+            unacked=unacked.count if unacked else None,
+            is_unacked_partial=bool(unacked and unacked.is_partial),
         )
 
     def add_to(self, row: TargetRow, now: float) -> TargetRow:

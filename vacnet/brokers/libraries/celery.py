@@ -112,6 +112,7 @@ class _HeldTasks(msgspec.Struct, frozen=True):
     due: Counter[Route]
     for_later: Counter[Route]
     bindings: Bindings
+    is_partial: bool
 
 
 class _CeleryReader(SummaryReader[_HeldTasks]):
@@ -133,7 +134,8 @@ class _CeleryReader(SummaryReader[_HeldTasks]):
             counts[exchange, key] += tasks
             counts[exchange, None] += tasks
         exchanges = list({exchange for exchange, _, _ in alike if exchange})
-        return _HeldTasks(due, for_later, await _read_bindings(run, self._prefix, self._marks, exchanges))
+        bindings = await _read_bindings(run, self._prefix, self._marks, exchanges)
+        return _HeldTasks(due, for_later, bindings, is_partial=len(tags) == READ_MAX)
 
 
 class CeleryLayout(Layout):
@@ -159,7 +161,8 @@ class CeleryLayout(Layout):
         if held is None:
             return Jobs(ready)
         routes = _routes_to(held.bindings, self._names)
-        return Jobs(ready, sum(held.due[one] for one in routes), sum(held.for_later[one] for one in routes))
+        due, for_later = (sum(counts[one] for one in routes) for counts in (held.due, held.for_later))
+        return Jobs(ready, due, for_later, held.is_partial)
 
     async def queue_at(self, key: str) -> QueueName | None:
         (raw,) = await self._run(("LINDEX", key, -1))

@@ -92,14 +92,23 @@ def _present(before: SpaceState, after: SpaceState) -> Iterator[tuple[str, Incid
 
 
 def _deployment(before: TargetState | None, target: TargetState, now: float) -> Incident | None:
-    is_restarted = before is not None and target.restarts > before.restarts
-    # A factory that has just started may not know the version yet.
-    is_changed = target.version > 0 if before is None else 0 < before.version < target.version
-    if not (is_restarted or is_changed or target.rollout):
+    is_new = before is None and target.version > 0
+    before = before or target
+    # A factory that has just started may not know its revision yet, nor the version on other hosts.
+    is_revised = all((before.revision, target.revision)) and before.revision != target.revision
+    has_new_version = is_new or (before.version < target.version and (before.version > 0 or is_revised))
+    is_restarted = target.restarts > before.restarts
+    if not (has_new_version or is_revised or is_restarted or target.rollout):
         return None
     push, is_edited = divmod(target.version, 2)
-    text = "changed on a host" if is_edited or not push else f"deployed by push {push}"
-    text = "restarted" if is_restarted and not is_changed else text
+    if is_restarted and not has_new_version:
+        text = "restarted"
+    elif target.pipe:
+        text = "changed by its pipe"
+    elif is_edited or not push or (is_revised and not has_new_version):
+        text = "changed on a host"
+    else:
+        text = f"deployed by push {push}"
     if target.rollout and target.rollout.is_stopped:
         text += "; the rollout stopped"
     return Incident(kind=IncidentKind.DEPLOYMENT, began=now, text=text, targets=(target.name,))

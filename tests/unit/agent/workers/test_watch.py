@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests.unit.agent.small_space import NOW, WORKERS, SmallSpace, answered, counted, make_row
 from vacnet.agent.events import QueueAnswered
-from vacnet.agent.workers.news import QueueCounters, WorkerReport, WorkersReported
+from vacnet.agent.workers.news import QueueCounters, Unacked, WorkerReport, WorkersReported
 from vacnet.agent.workers.watch import WorkerWatch
 from vacnet.api.workers import WorkerState
 from vacnet.config.queue import Queue, QueueKind
@@ -190,6 +190,12 @@ def test_the_counters_of_the_queue_beat_those_of_the_workers():
     watched.answer(30, counters=QueueCounters(1010, 101))
     expected = Jobs(done_per_minute=20, failed_per_minute=2, failed_per_hour=1, is_whole_queue=True)
     assert watched.jobs(30) == expected
+
+
+def test_the_messages_that_workers_hold_are_told_to_the_space():
+    watched = Watched()
+    watched.answer(unacked=Unacked(2000, is_partial=True))
+    assert watched.jobs(0) == Jobs(unacked=2000, is_unacked_partial=True)
 
 
 def test_an_answer_without_counters_ends_their_rate():

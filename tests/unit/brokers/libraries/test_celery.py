@@ -162,6 +162,15 @@ async def test_held_tasks_are_read_seldom_only_for_an_unused_queue(filled, clock
         assert (await layout.count({"mail": ready}, clock.time())).running == running
 
 
+@pytest.mark.parametrize(("read_max", "is_partial"), [(2, True), (3, False)])
+async def test_held_tasks_that_are_too_many_to_read_are_a_partial_count(
+    filled, clock, monkeypatch, read_max, is_partial
+):
+    monkeypatch.setattr(celery, "READ_MAX", read_max)
+    async with layout_on(filled, "celery") as layout:
+        assert (await layout.count({}, clock.time())).is_running_partial is is_partial
+
+
 async def test_only_lists_of_tasks_are_other_queues(filled):
     await filled.run_all(("RPUSH", "visitors", "a"), ("RPUSH", "events", '{"headers": {}}'))
     assert await other_queues(filled, "celery") == {"second": None, "other": None}
