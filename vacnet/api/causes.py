@@ -55,6 +55,11 @@ class Cause(msgspec.Struct, frozen=True):
         return _is_outage(self.trouble)
 
     @property
+    def is_told_first(self) -> bool:
+        """Whether a message begins with `text`, and only then says where and since when."""
+        return self.is_outage or len(self.alike) > 1
+
+    @property
     def text(self) -> str:
         """What is wrong, without the hosts, the time and the remedy."""
         text = self.trouble.problems[0].text
@@ -96,6 +101,13 @@ def _text_for(trouble: Trouble, targets: str) -> str:
     return re.sub(rf"(?<![\w-]){re.escape(trouble.target)}(?![\w-])", lambda _: targets, text, count=1)
 
 
+def _cause_first(trouble: Trouble, targets: str) -> str:
+    """Turn `what happened to these targets: cause` round, because a narrow screen cuts off the end."""
+    text = _text_for(trouble, targets)
+    effect, _, cause = text.partition(": ")
+    return f"{cause} ({effect})" if cause and targets in effect and not _is_outage(trouble) else text
+
+
 def _can_share(trouble: Trouble) -> bool:
     is_single = len(trouble.problems) == 1 and trouble.name in SHARED
     return is_single and (bool(trouble.target) or _is_outage(trouble))
@@ -111,7 +123,7 @@ def _shared(alike: Sequence[Trouble]) -> Cause:
         status=_worst(alike),
         factories=tuple(sorted({name for one in alike for name in one.factories})),
         seconds=max(one.seconds for one in alike),
-        problems=(replace(first.problems[0], text=_text_for(first, some_names(cause.targets))),),
+        problems=(replace(first.problems[0], text=_cause_first(first, some_names(cause.targets))),),
     )
     return replace(cause, trouble=trouble)
 

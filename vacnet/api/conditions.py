@@ -97,6 +97,7 @@ class TargetProblem(Problem, frozen=True, kw_only=True):
 
 START_OR_REMOVE = "start it, or run `vacnet peers remove HOST` if it is gone for good"
 """What to do about a host that was stopped and has not come back."""
+SET_UP_OR_CHECK = "set up a new host with `vacnet config push`, or run `vacnet peers check`"
 CHECK_OR_REMOVE = "run `vacnet peers check`, or `vacnet peers remove HOST` if a host is gone for good"
 SHUTTING_DOWN = "the host is shutting down"
 """The reason of the one drain that is no condition: an orderly reboot needs nobody."""

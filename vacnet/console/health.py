@@ -22,6 +22,7 @@ from vacnet.api.conditions import (
     CONDITION_KINDS,
     DISK_FREE_PERCENT_CRITICAL,
     DISK_FREE_PERCENT_WARNING,
+    SET_UP_OR_CHECK,
     START_OR_REMOVE,
     HostCondition,
     Measure,
@@ -184,6 +185,8 @@ def _numbers(numbers: HealthNumbers | None, thresholds: Thresholds) -> Iterator[
     )
     if status := thresholds.silent.status(absent := _absent(numbers)):
         remedy = START_OR_REMOVE if absent == len(numbers.peers_stopped) else CHECK_OR_REMOVE
+        if absent == len(numbers.peers_unheard):
+            remedy = SET_UP_OR_CHECK
         yield Finding(status, Measure.SILENT, Problem("peers.silent", ", ".join(peers), remedy))
     if status := thresholds.dropped.status(numbers.dropped_last_hour):
         yield Finding(status, Measure.DROPPED, datagrams_dropped(numbers.dropped_last_hour))

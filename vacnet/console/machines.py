@@ -27,7 +27,7 @@ MACHINE_COLUMNS = (
     Column(key="name", title="machine"),
     Column(key="target", title="target"),
     Column(key="state", title="state"),
-    Column(key="worker", title="worker", drop=1),
+    Column(key="worker", title="doing", drop=1),
     Column(key="done", title="done", right=True, drop=1),
     Column(key="failed", title="failed", right=True, drop=1),
     Column(key="health", title="health", drop=1),

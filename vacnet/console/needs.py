@@ -158,7 +158,7 @@ def _urgency(trouble: Trouble) -> Urgency:
 
 def _cause_needs(cause: Cause, state: SpaceState, domain: str, *, folded: bool) -> Iterator[Need]:
     trouble = cause.trouble
-    if not cause.is_outage:
+    if not cause.is_told_first:
         yield from _trouble_needs(trouble, state, domain, folded=folded)
         return
     problem = trouble.problems[0]
@@ -166,7 +166,8 @@ def _cause_needs(cause: Cause, state: SpaceState, domain: str, *, folded: bool) 
     who = trouble.target if len(cause.targets) == 1 else f"{len(cause.targets)} targets"
     text = problem.text if len(cause.targets) == 1 else cause.text
     text += f", on {_who(trouble.factories, domain, folded=folded)} {when}"
-    yield Need(Urgency.BROKEN, who, str(Problem(problem.code, text, problem.remedy)))
+    urgency = Urgency.BROKEN if cause.is_outage else _urgency(trouble)
+    yield Need(urgency, who, str(Problem(problem.code, text, problem.remedy)))
 
 
 def _trouble_needs(trouble: Trouble, state: SpaceState, domain: str, *, folded: bool) -> Iterator[Need]:
@@ -231,7 +232,7 @@ def _sentence(host: FactoryState, *, count_machines: bool = True) -> str:
     status = status_of(host)
     machines = quantities.plural(host.machines_running, "machine")
     if host.is_silent:
-        running = f" with {machines}" if host.machines_running else ""
+        running = f" (it ran {machines})" if host.machines_running else ""
         since = quantities.duration(host.heard_seconds or 0)
         return f"silent for {since}{running}; check the host and its network"
     if host.is_overdue:

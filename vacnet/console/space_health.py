@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from vacnet.api.answers import SpaceState
 from vacnet.api.causes import OUTAGE, Cause
-from vacnet.api.conditions import CHECK_OR_REMOVE, START_OR_REMOVE, Measure, SpaceCondition
+from vacnet.api.conditions import CHECK_OR_REMOVE, SET_UP_OR_CHECK, START_OR_REMOVE, Measure, SpaceCondition
 from vacnet.api.processors import processors_of
 from vacnet.api.space import Trouble
 from vacnet.api.status import Status
@@ -80,7 +80,7 @@ def _finding(trouble: Trouble, now: float, domain: str) -> Finding:
 def _message(cause: Cause, now: float, domain: str) -> Finding:
     trouble = cause.trouble
     finding = _finding(trouble, now, domain)
-    if not cause.is_outage:
+    if not cause.is_told_first:
         return finding
     text = f"{cause.text}, on {_where(trouble, now, domain)}"
     return replace(finding, problem=replace(trouble.problems[0], text=text))
@@ -100,7 +100,8 @@ def _absent(state: SpaceState, domain: str, thresholds: Thresholds) -> Iterator[
     overdue = tuple(one.name for one in expected if one.is_overdue)
     status = thresholds.silent.status(len(silent) + len(overdue))
     if status and silent:
-        problem = Problem("peers.silent", f"{_hosts(silent, domain)} unreachable", CHECK_OR_REMOVE)
+        remedy = CHECK_OR_REMOVE if any(one.is_silent for one in expected) else SET_UP_OR_CHECK
+        problem = Problem("peers.silent", f"{_hosts(silent, domain)} unreachable", remedy)
         yield Finding(status, Measure.SILENT, problem, silent)
     if status and overdue:
         problem = Problem("peers.not-back", "its factory was stopped and has not come back", START_OR_REMOVE)

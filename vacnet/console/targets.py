@@ -285,6 +285,8 @@ def _state_in_words(target: TargetState) -> str:
     if target.jobs_running and target.state in {WindowState.OPEN, WindowState.EMPTY}:
         count = jobs.running(target)
         return f"running {count} job{'' if count == '1' else 's'}"
+    if target.state == WindowState.GROWING and target.here_rule == Rule.FIT_NONE:
+        return STATES[WindowState.OPEN]
     return STATES.get(target.state, model.clean(target.state))
 
 

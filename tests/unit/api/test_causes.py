@@ -88,8 +88,10 @@ def test_a_dead_server_is_one_message_that_names_it_within_80_columns():
 
 
 @pytest.mark.usefixtures("utc")
-def test_a_cause_that_targets_share_names_a_few_of_them():
+def test_a_cause_that_targets_share_comes_before_a_few_of_their_names():
     state = space_with(*(not_made(f"app{number}", "/data is missing") for number in range(6)))
+    (need,) = needs_of(state, "")
+    assert need.text.startswith("/data is missing (")
     wording.check(line(judge_space(state, Thresholds())))
 
 

@@ -13,6 +13,7 @@ from tests.simulation.why_checker import wrong
 from tests.simulation.workers import ASKS, Run
 from vacnet.agent.events import HoldOrdered
 from vacnet.agent.readiness import Host
+from vacnet.console.targets import now_cell
 from vacnet.console.why import proof
 from vacnet.console.why_answer import answer
 from vacnet.gossip.observer import Observer
@@ -132,4 +133,5 @@ def test_a_growing_target_on_full_hosts_is_promised_no_more_machines():
     while sum(run.until(run.clock.now + 1).processors().values()) < 2 or not targets(run)["t"].proofs:
         assert run.clock.now < 3600
     assert targets(run)["t"].state == "growing"
+    assert now_cell(targets(run)["t"]).text == "running"
     wording.check(targets(run)["t"].words)
