@@ -169,6 +169,11 @@ class GridSite(Site):
         assert "recognise" not in message  # that has the same codes as failed and returned jobs
         return message[:3]
 
+    def job_totals(self) -> tuple[int, int]:
+        """Return how many jobs have succeeded and failed, as the dashboard counts them."""
+        (target,) = self.factories[0].client().space().targets
+        return target.totals.succeeded, target.totals.failed
+
     def first_ended(self) -> MachineState:
         self.wait(
             lambda: any(one.outcome for one in self.machines()[:1]),

@@ -57,6 +57,7 @@ def test_a_failed_job_does_not_hide_a_good_one(site):
     site.dirac.submit("true", "false")
     assert site.shutdown_code() == "200"
     assert site.dirac.reports == [(1, "Done"), (2, "Failed")]
+    site.wait(lambda: site.job_totals() == (1, 1), "the jobs are counted")
 
 
 def test_an_empty_queue_is_no_work(site):

@@ -45,6 +45,7 @@ def test_a_pilot_with_a_timefloor_works_until_the_queue_is_empty(site):
     site.panda.submit("true", "false", "true")
     assert site.shutdown_code() == "290"
     assert site.panda.reports == [(1, "finished"), (2, "failed"), (3, "finished")]
+    site.wait(lambda: site.job_totals() == (2, 1), "the jobs are counted")
 
 
 def test_an_empty_queue_is_no_work(site):
