@@ -103,6 +103,14 @@ def test_a_minimum_that_cannot_be_met_is_reported(options):
     Health(CompetingSite(2, 2, app=minimum(3, options))).until(200).expect("workers.below-minimum", 150)
 
 
+def test_a_minimum_that_needs_an_absent_host_names_it():
+    health = Health(CompetingSite(2, 2, app=minimum(2, NO_QUEUE + "max_machines_per_factory = 1\n"))).until(
+        200
+    )
+    health.site.nodes[1].crash()
+    health.until(700).expect("workers.below-minimum", 350)
+
+
 def test_replacing_a_worker_of_a_failed_host_is_no_warning():
     health = Health(CompetingSite(2, 2, app=minimum(2))).until(200)
     health.site.nodes[0].crash()

@@ -56,6 +56,7 @@ class PeersFileChanged(msgspec.Struct, frozen=True, kw_only=True):
 
 
 app = group("peers")
+_NUMBERS = re.compile(r":?[0-9]+")
 _COMMA = re.compile(r",(?![^\[]*\])")
 """Outside of brackets."""
 _RANGE = re.compile(r"\[[^:]*\]")
@@ -192,8 +193,8 @@ def remove(peer: Annotated[str, PEER], /, *, options: FactoryOptions = LOCAL) ->
 
     After a host has been removed from the space, the other hosts no longer report
     it as missing or count its workers. The host rejoins if its factory is started
-    again. Run this command on one host only: the others then ignore their own
-    lines for the host.
+    again. One host is enough: the others then ignore their own lines for the
+    host. Repeat it only on hosts that deliver pushes.
 
     A host whose factory is running stays in the space. To block such a host, add
     the name of its factory to `exclude` in [space] on all hosts.
@@ -222,7 +223,9 @@ def remove(peer: Annotated[str, PEER], /, *, options: FactoryOptions = LOCAL) ->
 def _why_not_listed(peer: str, path: Path) -> str:
     names = [one.name_as_written for one in read_peers_file(path)[0]]
     listed = "`vacnet peers list` shows the peers in the file" if names else "the file lists no peers"
-    return suggest(peer, names) or listed
+    # Hosts whose names differ only in a number are different hosts, and not typing errors.
+    similar = [name for name in names if _NUMBERS.sub("", name) != _NUMBERS.sub("", peer)]
+    return suggest(peer, similar) or f"it may have been removed already; {listed}"
 
 
 @app.command

@@ -104,13 +104,16 @@ name_key = functools.lru_cache(maxsize=1 << 14)(natural_key)
 
 
 def unused(counts: ProcessorCounts, factories: Iterable[FactoryState]) -> list[tuple[str, int]]:
-    """Return the idle processors, and those that are drained, blocked, silent or in reserve if there are any.
+    """Return the idle processors, and any that are drained, blocked, silent, away or in reserve.
 
-    `counts.drained` includes the blocked ones, which are on hosts that nobody has drained.
+    `counts.drained` includes the blocked ones, which are on hosts that nobody has drained, and
+    `counts.silent` those that are away.
     """
-    drained = count_processors(one for one in factories if one.flags and one.is_draining).drained
-    others = {"drained": drained, "blocked": max(0, counts.drained - drained), "silent": counts.silent}
-    others["more in reserve"] = counts.reserve
+    special = [one for one in factories if one.flags or one.may_be_away]
+    drained = count_processors(one for one in special if one.is_draining).drained
+    away = count_processors(one for one in special if one.may_be_away).silent
+    others = {"drained": drained, "blocked": max(0, counts.drained - drained)}
+    others |= {"silent": max(0, counts.silent - away), "away": away, "more in reserve": counts.reserve}
     return [("idle", counts.idle), *((what, count) for what, count in others.items() if count)]
 
 

@@ -154,7 +154,16 @@ def _cause(target: ScheduledTarget, shortages: Shortages) -> tuple[str, str]:
         needs = why_too_large(target.definition, scheduler.capacity.whole()).partition(": ")[2]
         cause = "its workers fit on no available host" + (f": each {needs}" if needs else "")
         return cause, "lower the target's requirements, or raise a host's limits in [factory]"
+    if rule == Rule.CAP_FACTORY and (without := first_few(_hosts_without(target, shortages))):
+        cause = f"max_machines_per_factory allows no more on {factory}, and none run on {without}"
+        return cause, "bring those hosts back to work, or raise that limit"
     return CAPS.get(rule, (f"the rule {rule} prevents a start on {factory}", ""))
+
+
+def _hosts_without(target: ScheduledTarget, shortages: Shortages) -> list[str]:
+    """Return the other hosts that have none of its workers, because they are absent or start none."""
+    working = {one.factory for one in target.space.others() if one.live and one.row.machines_running}
+    return sorted({one.name for one in shortages.scheduler.table.others() if one.name} - working)
 
 
 def _lack_of_room(target: ScheduledTarget, shortage: Shortage, factory: str) -> tuple[str, str]:

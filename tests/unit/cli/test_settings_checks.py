@@ -160,6 +160,19 @@ def test_a_target_that_is_too_large_for_this_host(check):
     wording.check([one["message"] for one in problems])
 
 
+def test_a_target_that_lacks_a_gpu_is_told_of_those_that_the_host_does_not_offer(
+    check, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("vacnet.drivers.gpus.ROOT", tmp_path)
+    (tmp_path / "dev").mkdir()
+    for number in range(2):
+        (tmp_path / f"dev/nvidia{number}").touch()
+    problems = check(f'{PROCESS}[targets.train]\ntarget_share = 1\ncommand = "/bin/true"\ngpus = 1\n')
+    (message,) = (one["message"] for one in problems if one["code"] == "target.too-large")
+    assert "has 2 GPUs" in message
+    wording.check(message)
+
+
 @pytest.mark.parametrize(
     ("key", "value", "is_bad"),
     [

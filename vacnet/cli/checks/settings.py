@@ -43,6 +43,7 @@ from vacnet.config.show import SECRET_NAME
 from vacnet.config.site import PipeSource, Settings
 from vacnet.config.text import is_loopback, parse_address, parse_ip
 from vacnet.drivers.base import HangSafeReader
+from vacnet.drivers.gpus import find_gpus
 from vacnet.drivers.libvirt import disks
 from vacnet.drivers.openstack.images import PROJECT_IMAGE
 from vacnet.drivers.process import prepare
@@ -194,6 +195,10 @@ def _check_targets(settings: Settings) -> Iterator[FileProblem]:
     for target in settings.targets:
         if text := why_too_large(target, room):
             remedy = "ignore this if other hosts are larger; otherwise lower the target's requirements"
+            if settings.factory.gpus < target.gpus <= (cards := len(find_gpus().cards)):
+                # A push shows only the text.
+                text += f", although the host has {plural(cards, 'GPU')} (`gpus` in [factory] offers them)"
+                remedy = f"set gpus = {cards} there"
             yield at_target(target, "", Problem("target.too-large", text, remedy))
 
 

@@ -53,7 +53,7 @@ def allow(*, user: str = "root", yes: bool = False) -> None:
     """
     from vacnet.cli.hosts.site import confirm, find_site, require_consent  # late: only needed here
 
-    _check_host()
+    _check_host("have your own init system run `vacnet delivery run` instead")
     account = _account(user)
     output.print_message(PRICE.format(user=user))
     require_consent("Allow this host to deliver pushes?", "delivery", yes=yes)
@@ -72,16 +72,15 @@ def forbid() -> None:
 
     Example: vacnet delivery forbid
     """
-    _check_host()
+    _check_host("stop `vacnet delivery run`, and remove it from your own init system")
     if not _systemctl("cat", TEMPLATE, must_succeed=False).returncode:
         _disable()
     print("This host delivers no pushes. If its ssh login is no longer needed, revoke it on the other hosts.")
 
 
-def _check_host() -> None:
+def _check_host(without_systemd: str) -> None:
     if not is_dir(SYSTEMD):
-        remedy = "have your own init system run `vacnet delivery run` instead"
-        raise CommandError("delivery.no-systemd", "this host does not run systemd", remedy)
+        raise CommandError("delivery.no-systemd", "this host does not run systemd", without_systemd)
     if os.geteuid():
         text = "only root can change services"
         raise CommandError("delivery.not-root", text, "use sudo", exit_code=Exit.NO_PERMISSION)

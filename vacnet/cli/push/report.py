@@ -214,13 +214,13 @@ def refusal(plan: Plan) -> str:
 
 
 def result_lines(plan: Plan) -> Iterator[str]:
-    for group in _groups((host for host in plan.due if host.warnings), lambda host: host.warnings):
+    hosts = (plan.own, *plan.others)
+    for group in _groups((host for host in hosts if host.warnings), lambda host: host.warnings):
         yield from (f"{names_of(group)}: warning: {warning}" for warning in group[0].warnings)
     yield from (f"warning: {warning}" for warning in misfits(plan))
     for host in plan.due:
         if host.old_tree and keeps_old(plan, host):
             yield f"{host.name}: the replaced files are kept in {host.old_tree}"
-    hosts = (plan.own, *plan.others)
     if any(host.has_switched for host in hosts) and plan.goal is not Goal.UNDO_EDIT:
         count = sum(host.error is None for host in hosts) - len(plan.behind)
         where = f"{count} of {len(hosts)} hosts" if count < len(hosts) else plural(count, "host")

@@ -119,8 +119,9 @@ def push_to_site(site: Site, choices: Choices, replaces: Push | None = None) -> 
             may_go_on = hosts.upgrade(_on_upgraded)
             plan = planner.admit(plan, hosts.prepare()) if may_go_on else plan
         directory = _working_directory()
-        if may_go_on := may_go_on and carry_out(plan, contents, choices.start_rule, dry_run=choices.dry_run):
-            hosts.start()
+        may_go_on = may_go_on and carry_out(plan, contents, choices.start_rule, dry_run=choices.dry_run)
+        if may_go_on and (joined := hosts.start()):
+            say([f"{report.names_of(joined)}: joined the space"])
     say(report.failure_lines(host for host in hosts.all if host not in told))
     say(report.result_lines(plan) if may_go_on else ())
     if may_go_on and not installs:

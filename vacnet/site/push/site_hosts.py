@@ -101,11 +101,12 @@ class SiteHosts:
         self._note(install.prepare(self._site, self._installs))
         return [self._of[host] for host in self._installs.new]
 
-    def start(self) -> None:
-        """Start the factories of the new hosts that have got the settings."""
+    def start(self) -> list[Destination]:
+        """Start the factories of the new hosts that have got the settings; return those that have joined."""
         ready = [host for host in self._installs.new if (one := self._of[host]).is_compared and not one.error]
         if ready:
             self._note(install.start(self._site, ready))
+        return [one for host in ready if not (one := self._of[host]).error]
 
     def _note(self, errors: Mapping[Host, Failure]) -> None:
         for host, error in errors.items():

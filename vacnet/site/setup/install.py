@@ -130,6 +130,8 @@ def _why_not_new(site: Site, plan: Plan, host: Host) -> Failure | None:
             f"{USUAL}-NAME if it is elsewhere. To start afresh instead, stop its factory and move {USUAL} "
             "aside"
         )
+        if not facts.has_settings:
+            remedy = f"if you have just stopped its factory, push again in half a minute. Otherwise, {remedy}"
         return ClientError("host.not-bare", text, remedy)
     if host.peer is None or site.is_cloud:
         text = f"{host.name} has no factory yet"

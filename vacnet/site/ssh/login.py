@@ -110,7 +110,7 @@ def connect(host: Host, remote: str, first: bytes, greeting: str, options: Seque
             f"the address {host.ssh} of {host.name} is known only from gossip, so vacnet will not send "
             "secrets to it"
         )
-        remedy = f"add {host.ssh} to the peer list, or run this command in a terminal and confirm the host"
+        remedy = f"add {host.ssh} to the peer list, or push in a terminal and confirm the host"
         raise ClientError("host.unconfirmed", text, remedy, exit_code=Exit.NO_PERMISSION)
     command = ssh_command(host.ssh, remote, *STRICT, *options) if host.ssh else ("sh", "-c", remote)
     hop = first_hop(host.ssh) if host.ssh else ""

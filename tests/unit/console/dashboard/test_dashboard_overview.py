@@ -191,3 +191,9 @@ def test_only_hosts_that_drain_count_as_drained():
         for name, free, flags in (("a", 1, ()), ("b", 2, ("draining", "veto")), ("c", 4, ("veto",)))
     ]
     assert unused(count_processors(hosts), hosts) == [("idle", 1), ("drained", 2), ("blocked", 4)]
+
+
+def test_the_processors_of_a_host_that_may_be_away_are_not_called_silent():
+    free = {"state": "silent", "processors_total": 2, "processors_free": 2}
+    hosts = [make_factory("dead", **free), make_factory("desk", may_be_away=True, **free)]
+    assert unused(count_processors(hosts), hosts) == [("idle", 0), ("silent", 2), ("away", 2)]
