@@ -29,6 +29,30 @@ PANDA_LOG = {
     "too-long": "time since job start (90s) has exceeded the limit (60s) - time to abort pilot",
     "untrusted": "error occurred with urlopen: [SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed",
     "reworded": "a message that no wrapper knows",
+    "failing": "this job has now completed (state=failed)",
+    "signal": "caught signal: SIGTERM in FRAME=",
+    "lost": "server responded with: res = {'StatusCode': 30}",
+    # With the server's interface api/v1, as in 3.15.
+    "v1-good": "Setting job as completed (state=finished)",
+    "v1-bad": "Setting job as completed (state=failed)",
+    "v1-none": "Dispatcher success=False. message='No jobs in PanDA'",
+    "v1-no-role": (
+        "Dispatcher success=False. message='no production/pilot role in VOMS FQANs or non pilot owner'"
+    ),
+    "v1-no-login": "Dispatcher success=False. message='SSL secure connection is required'",
+    "v1-slow": "Dispatcher success=False. message='Timed out'",
+    "v1-accepted": (
+        "server responded with: res = "
+        "{'success': True, 'message': '', 'data': {'StatusCode': 0, 'command': 'NULL'}}"
+    ),
+    "v1-lost": (
+        "server responded with: res = "
+        "{'success': True, 'message': 'Database error', 'data': {'StatusCode': 30}}"
+    ),
+    "v1-rejected": (
+        "server responded with: res = "
+        "{'success': False, 'message': 'production or pilot role required', 'data': None}"
+    ),
 }
 DIRAC_LOG = {
     "take": "Received JobID=1, JobType=User, Owner=user, JobGroup=example_user",
@@ -64,13 +88,15 @@ def panda(step):
         if (OUTPUTS / "go-on").exists():
             return
         time.sleep(0.05)  # between two looks: the real pilot polls too
+    if step in {"bad", "v1-bad"}:
+        panda("failing")  # before it sends the report
     print(f"2026-01-01 00:00:00,000 | INFO     | {PANDA_LOG[step]}", flush=True)
     if step == "take":
         try:
             os.setpgrp()
         except OSError:
             sys.exit(0)  # the real pilot loses a thread, and its job with it
-    if step in {"good", "bad"} and "PILOT_NOKILL" not in os.environ:
+    if step in {"good", "bad", "v1-good", "v1-bad"} and "PILOT_NOKILL" not in os.environ:
         os.kill(os.getppid(), signal.SIGKILL)
 
 

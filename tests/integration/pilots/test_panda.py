@@ -89,6 +89,13 @@ def test_a_failed_job_is_no_success(site):
     assert site.panda.reports == [(1, "failed")]
 
 
+def test_a_job_whose_report_the_server_loses_is_no_success(site):
+    site.panda_example()
+    site.panda.loses_reports = True
+    site.panda.submit("true")
+    assert site.shutdown_code() == "700"
+
+
 def test_an_overloaded_server_is_a_temporary_fault(site):
     site.panda_example()
     site.panda.is_overloaded = True

@@ -108,6 +108,19 @@ def machine(tmp_path):
         ("panda", "take overloaded", "700"),
         ("panda", "none overloaded", "700"),
         ("panda", "no-queue 1", "700"),
+        ("panda", "take lost lost good", "700"),
+        ("panda", "v1-none take v1-accepted v1-good", "200 jobs that succeeded: 1"),
+        ("panda", "take v1-good take v1-bad take v1-good v1-none", "290 jobs that succeeded: 2,"),
+        ("panda", "take v1-lost v1-accepted v1-good", "200 jobs that succeeded: 1"),
+        ("panda", "v1-none", "300"),
+        ("panda", "v1-no-role", "400"),
+        ("panda", "v1-no-login", "400"),
+        ("panda", "take v1-rejected", "400"),
+        ("panda", "85", "400 the pilot's token"),
+        ("panda", "take v1-bad v1-none", "600 every job failed"),
+        ("panda", "v1-none v1-slow", "700"),
+        ("panda", "overloaded v1-no-login", "700"),
+        ("panda", "take v1-lost v1-lost", "700"),
         ("dirac", "none take good", "200 jobs that succeeded: 1"),
         ("dirac", "take good take back", "200 jobs that succeeded: 1"),
         ("dirac", "take good take good none", "290 jobs that succeeded: 2,"),
@@ -130,6 +143,24 @@ def machine(tmp_path):
 def test_the_shutdown_message_says_how_the_pilot_ended(machine, pilot, steps, message):
     assert machine.run(pilot, steps).startswith(message)
     assert (machine.outputs / "job_started").exists() == ("take" in steps)
+
+
+@pytest.mark.parametrize(
+    ("steps", "counts"),
+    [
+        ("take good take bad take good none", "2 1"),
+        ("take v1-good take v1-bad take v1-good v1-none", "2 1"),
+        ("take v1-bad take v1-bad", "0 2"),
+        ("take failing v1-lost v1-lost", "0 1"),
+        ("take failing v1-bad take v1-lost v1-lost", "0 1"),
+        ("take lost lost good", "0 0"),
+        ("take good take signal bad", "1 0"),
+        ("take v1-bad take signal v1-bad", "0 1"),
+    ],
+)
+def test_the_panda_pilots_jobs_are_counted_by_their_results(machine, steps, counts):
+    machine.run("panda", steps)
+    assert (machine.outputs / "job_counts").read_text() == f"{counts}\n"
 
 
 @BOTH
