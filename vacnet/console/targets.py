@@ -50,6 +50,9 @@ STATES: Mapping[str, str] = {
     Unscheduled.NO_SHARE: "no share",
 }
 """The word for each state, if nothing hinders the target."""
+FAILING_JOBS_MIN = 3
+"""In a minute. Fewer failures without a success are common in a slow queue."""
+AT_ITS_LIMIT = frozenset({Rule.FIT_NONE, Rule.CAP_SPACE})
 NAME = Column(key="name", title="  target")
 HAS = Column(key="processors", title="has", right=True)
 DUE = Column(key="due", title="due", right=True)
@@ -252,8 +255,8 @@ def now_cell(target: TargetState) -> Cell:
         return cell(why, Tone.BAD)
     if why:
         return Cell((Span(why, Tone.STRONG if why == NO_WORK else Tone.BAD), Span(_next_try(target))))
-    if lack := _low_cpu(target) or _lack(target):
-        return lack
+    if fault := _failing_jobs(target) or _low_cpu(target) or _lack(target):
+        return fault
     text = _state_in_words(target)
     if target.spare and target.state in {WindowState.OPEN, WindowState.EMPTY}:
         is_idle = target.spare >= target.machines_running + target.machines_starting
@@ -263,6 +266,12 @@ def now_cell(target: TargetState) -> Cell:
     if target.rollout and target.rollout.outdated:
         text = f"{text}, {target.rollout.outdated} outdated"
     return cell(f"{text}, held here" if target.held_here else text)
+
+
+def _failing_jobs(target: TargetState) -> Cell | None:
+    rates = jobs.rates(target)
+    all_fail = rates.succeeded_per_minute == 0 and (rates.failed_per_minute or 0) >= FAILING_JOBS_MIN
+    return cell("all jobs fail", Tone.BAD) if all_fail else None
 
 
 def _low_cpu(target: TargetState) -> Cell | None:
@@ -285,7 +294,7 @@ def _state_in_words(target: TargetState) -> str:
     if target.jobs_running and target.state in {WindowState.OPEN, WindowState.EMPTY}:
         count = jobs.running(target)
         return f"running {count} job{'' if count == '1' else 's'}"
-    if target.state == WindowState.GROWING and target.here_rule == Rule.FIT_NONE:
+    if target.state == WindowState.GROWING and target.here_rule in AT_ITS_LIMIT:
         return STATES[WindowState.OPEN]
     return STATES.get(target.state, model.clean(target.state))
 

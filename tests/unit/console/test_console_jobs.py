@@ -114,6 +114,16 @@ async def test_one_key_goes_through_all_plots():
         assert titles[-1] not in await shown.press("v")
 
 
+@pytest.mark.parametrize(
+    ("succeeded", "failed", "is_failing"), [(0, 59, True), (1, 59, False), (0, 2, False)]
+)
+def test_a_target_whose_jobs_all_fail_is_not_called_running(succeeded, failed, is_failing):
+    rates = JobRates(
+        done_per_minute=succeeded + failed, succeeded_per_minute=succeeded, failed_per_minute=failed
+    )
+    assert (now_cell(replace(BY_NAME["billing"], jobs=rates)).text == "all jobs fail") is is_failing
+
+
 def test_tasks_that_workers_have_prefetched_are_shown():
     target = replace(TARGETS[0], jobs=None, jobs_running=4, jobs_unacked=16, waiting=0)
     assert job_cells(target)["unacked"].text == "16"
