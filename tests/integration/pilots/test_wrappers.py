@@ -164,6 +164,14 @@ def test_the_panda_pilots_jobs_are_counted_by_their_results(machine, steps, coun
 
 
 @BOTH
+def test_jobs_are_counted_while_the_pilot_runs(machine, pilot):
+    machine.start(pilot, "take good take bad take wait")
+    counts = machine.outputs / "job_counts"
+    until(lambda: counts.exists() and counts.read_text() == "1 1\n", 2 * SECONDS, "the jobs are counted")
+    assert not (machine.outputs / "shutdown_message").exists()
+
+
+@BOTH
 def test_the_pilots_log_is_the_machines_output(machine, pilot):
     machine.run(pilot, "reworded")
     assert "a message that no wrapper knows" in machine.log.read_text()
