@@ -9,6 +9,7 @@ from msgspec.structs import fields
 
 from vacnet.brokers.libraries.parts import parts_of
 from vacnet.brokers.redis_ages import Ages
+from vacnet.brokers.redis_arrivals import AgesByArrival
 from vacnet.brokers.redis_layout import Layout
 from vacnet.config.libraries import kinds
 from vacnet.config.libraries.kinds import LIBRARIES, QueueKind
@@ -70,7 +71,7 @@ def test_a_library_has_reports_in_both_modules_or_in_neither(kind):
 
 @pytest.mark.parametrize("kind", LIBRARIES)
 def test_a_library_notes_the_times_of_jobs_in_both_modules_or_in_neither(kind):
-    assert LIBRARIES[kind].notes_job_times is (parts_of(kind).ages is not Ages)
+    assert LIBRARIES[kind].notes_job_times is (parts_of(kind).ages not in {Ages, AgesByArrival})
 
 
 @pytest.mark.parametrize("kind", LIBRARIES)

@@ -1,7 +1,7 @@
 """Tells for how long the oldest job on Redis has waited, at least, from the jobs at the ends of its lists.
 
 Most libraries note when they queue a job. For the others, a job is as old as the first poll that saw it. If
-jobs both come and go between polls, nothing is known of those.
+jobs both come and go between polls, nothing is known of those, but see `redis_arrivals`.
 """
 
 from __future__ import annotations

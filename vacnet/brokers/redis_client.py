@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 from redis.exceptions import RedisError, ResponseError
 
-from vacnet.agent.workers.news import QueueCounters, Unacked
+from vacnet.agent.workers.news import QueueCounters
 from vacnet.brokers.connections import TooLargeError
 from vacnet.brokers.counts import Client, Count
 from vacnet.brokers.libraries.parts import parts_of
@@ -187,8 +187,9 @@ class RedisClient(Client):
         await self._read_counters()
         self._generation = generation
         self._was_gap_reported = False
-        unacked = Unacked(running or 0, is_partial=True) if jobs.is_running_partial else None
-        return Count(jobs.waiting, running, has_moved, is_replica, oldest_seconds, self._counters, unacked)
+        return Count(
+            jobs.waiting, running, has_moved, is_replica, oldest_seconds, self._counters, jobs.unacked
+        )
 
     def _was_unused(self) -> bool:
         """Return whether the last count was empty, and was made on the shared connection too."""

@@ -8,7 +8,7 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from vacnet.agent.workers.news import QueueCounters
+from vacnet.agent.workers.news import QueueCounters, Unacked
 from vacnet.brokers.counts import COUNTER_MAX, QueueName
 from vacnet.brokers.redis_connection import Run
 from vacnet.config.queue import Queue, Server
@@ -26,8 +26,7 @@ class Jobs(msgspec.Struct, frozen=True):
     running: int | None = None
     for_later: int = 0
     """Those that are not due, or may not be, but need some worker."""
-    is_running_partial: bool = False
-    """Whether workers hold more jobs than were read."""
+    unacked: Unacked | None = None
 
     @property
     def held(self) -> int:

@@ -14,7 +14,7 @@ from tests.unit.brokers.rabbitmq_replay import Management, RabbitMq
 from tests.unit.brokers.replay import REAL, REPLAYED, Recording, check_wording, name_of_both
 from tools.waiting import eventually
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
-from vacnet.agent.workers.news import QueueCounters
+from vacnet.agent.workers.news import QueueCounters, Unacked
 from vacnet.brokers.counts import Count
 from vacnet.brokers.rabbitmq import RabbitClient
 from vacnet.brokers.search import find_queues
@@ -160,7 +160,7 @@ async def test_an_address_without_a_login_means_guest(rabbit, queue):
 async def test_a_queue_that_never_had_a_worker_has_no_running_jobs(rabbit, own, full):
     await rabbit.publish(own)
     await rabbit.update_api()
-    assert await full().count() == Count(1, 0)
+    assert await full().count() == Count(1, 0, unacked=Unacked(0))
 
 
 @pytest.mark.parametrize(("kind", "running"), [("rabbitmq", 2), ("dramatiq", 2), ("celery", 1)])
@@ -168,7 +168,7 @@ async def test_held_messages_are_running_unless_they_may_be_for_later(rabbit, ow
     await rabbit.publish(own, 3)
     await rabbit.take(own, 2)
     await rabbit.update_api()
-    assert await full(kind).count() == Count(1, running)
+    assert await full(kind).count() == Count(1, running, unacked=Unacked(2))
 
 
 async def test_a_job_that_is_finished_between_polls_is_seen_and_counted(rabbit, own, full):
@@ -179,7 +179,7 @@ async def test_a_job_that_is_finished_between_polls_is_seen_and_counted(rabbit, 
     await rabbit.publish(own)
     await rabbit.take(own, acknowledges=True)
     await rabbit.update_api()
-    assert await jobs.count() == Count(0, 0, has_moved=True, counters=QueueCounters(1))
+    assert await jobs.count() == Count(0, 0, has_moved=True, counters=QueueCounters(1), unacked=Unacked(0))
     assert not await jobs.has_moved()
 
 

@@ -20,6 +20,18 @@ async def test_a_job_is_as_old_as_the_first_poll_that_saw_it(redis, queue, clock
     assert await age(jobs) == 10
 
 
+async def test_the_oldest_task_of_a_moving_backlog_is_as_old_as_the_poll_after_its_arrival(
+    redis, queue, clock
+):
+    jobs = queue(redis.url, "celery", sep=":")
+    ages = []
+    for poll in range(7):  # two arrive, and one is taken
+        await redis.run_all(("LPUSH", "celery", f"{poll}a", f"{poll}b"), ("RPOP", "celery"))
+        ages.append(await age(jobs))
+        clock.advance(10)
+    assert ages == [None, None, 10, 10, 20, 20, 30]
+
+
 async def test_a_job_that_looks_like_one_before_the_queue_was_empty_is_new(redis, queue):
     jobs = queue(redis.url, "celery")
     for command in (("LPUSH", "celery", "a"), ("DEL", "celery")):

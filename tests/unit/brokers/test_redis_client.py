@@ -5,6 +5,7 @@ import json
 import pytest
 
 from tests.unit.brokers.replay import REAL, check_wording
+from vacnet.agent.workers.news import Unacked
 from vacnet.brokers.counts import Count
 from vacnet.brokers.redis_client import RedisClient
 from vacnet.brokers.redis_summaries import UNREAD_SECONDS
@@ -90,7 +91,7 @@ async def test_tasks_for_later_need_only_one_worker(redis, queue):
     await redis.run_all(
         ("HSET", "unacked", "a", later, "b", later), ("ZADD", "unacked_index", 1, "a", 2, "b")
     )
-    assert await queue(redis.url, "celery", sep=":").count() == Count(0, 1)
+    assert await queue(redis.url, "celery", sep=":").count() == Count(0, 1, unacked=Unacked(2))
 
 
 async def test_without_watch_the_servers_reports_show_a_job_that_was_taken_at_once(redis, queue):

@@ -24,10 +24,11 @@ from msgspec.structs import replace
 from redis.exceptions import NoPermissionError, RedisError, ResponseError
 
 from vacnet.agent.queues.asking import TIMEOUT_SECONDS
-from vacnet.agent.workers.news import Results
+from vacnet.agent.workers.news import Results, Unacked
 from vacnet.brokers.connections import RECONNECT_SECONDS, TooLargeError
 from vacnet.brokers.counts import COUNTER_MAX, QueueName
 from vacnet.brokers.libraries.parts import Parts
+from vacnet.brokers.redis_arrivals import AgesByArrival
 from vacnet.brokers.redis_connection import (
     OUT_OF_MEMORY,
     Command,
@@ -162,7 +163,8 @@ class CeleryLayout(Layout):
             return Jobs(ready)
         routes = _routes_to(held.bindings, self._names)
         due, for_later = (sum(counts[one] for one in routes) for counts in (held.due, held.for_later))
-        return Jobs(ready, due, for_later, held.is_partial)
+        is_more = held.is_partial or for_later > 1  # tasks for later count as one running job
+        return Jobs(ready, due, for_later, Unacked(due + for_later, held.is_partial) if is_more else None)
 
     async def queue_at(self, key: str) -> QueueName | None:
         (raw,) = await self._run(("LINDEX", key, -1))
@@ -516,5 +518,9 @@ async def _ask(server: Server, ca_file: str, *commands: Command) -> list[Any]:
 
 
 PARTS = Parts(
-    layout=CeleryLayout, reports=CeleryReports, why_uncounted=_why_priorities_hidden, why_unheard=_why_unheard
+    layout=CeleryLayout,
+    ages=AgesByArrival,
+    reports=CeleryReports,
+    why_uncounted=_why_priorities_hidden,
+    why_unheard=_why_unheard,
 )

@@ -22,7 +22,7 @@ from tests.unit.brokers.libraries.filled import (
     reports_on,
 )
 from tools.waiting import eventually
-from vacnet.agent.workers.news import Results
+from vacnet.agent.workers.news import Results, Unacked
 from vacnet.brokers import connections
 from vacnet.brokers.libraries import celery
 from vacnet.brokers.libraries.celery import PARTS
@@ -162,13 +162,17 @@ async def test_held_tasks_are_read_seldom_only_for_an_unused_queue(filled, clock
         assert (await layout.count({"mail": ready}, clock.time())).running == running
 
 
-@pytest.mark.parametrize(("read_max", "is_partial"), [(2, True), (3, False)])
+@pytest.mark.parametrize(
+    ("read_max", "unacked"),
+    [(2, Unacked(2, is_partial=True)), (3, None)],
+    ids=["as many as are read", "fewer"],
+)
 async def test_held_tasks_that_are_too_many_to_read_are_a_partial_count(
-    filled, clock, monkeypatch, read_max, is_partial
+    filled, clock, monkeypatch, read_max, unacked
 ):
     monkeypatch.setattr(celery, "READ_MAX", read_max)
     async with layout_on(filled, "celery") as layout:
-        assert (await layout.count({}, clock.time())).is_running_partial is is_partial
+        assert (await layout.count({}, clock.time())).unacked == unacked
 
 
 async def test_only_lists_of_tasks_are_other_queues(filled):
