@@ -234,8 +234,8 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
     ),
     Topic.JOBS: ConditionKind(
         Status.WARNING,
-        f"at least {count_in_words(FAILED_JOBS_MIN)} jobs in a row have failed in this host's machines or "
-        "in a target's Sidekiq queues; RQ and Sidekiq count retries too. The warning begins a minute "
+        f"at least {count_in_words(FAILED_JOBS_MIN)} jobs in a row have failed. Each host counts its own, "
+        "except with Sidekiq. RQ and Sidekiq count retries too. The warning begins a minute "
         "after the first failure. It ends when a job succeeds, when the target is deployed again, or "
         f"{duration_in_words(FAILED_JOBS_SHOWN_SECONDS)} after the last failure",
     ),

@@ -24,7 +24,7 @@ LEGEND = (
     "done/min: jobs that succeeded in the last minute; 12/h: in the last hour",
     "ended/min, or 12?: jobs that ended, and may have failed",
     "failed/h: jobs that failed in the last hour",
-    "unacked: tasks that workers have prefetched, or that crashed workers have left",
+    "unacked: tasks that workers have prefetched or hold for later, or that crashed workers have left",
     "oldest: how long the oldest waiting job has waited",
     "12+: at least 12, because some jobs were not counted; ~12: estimated from a sample",
     "cpu: how much of their processors its machines have used in the last minute",

@@ -28,7 +28,7 @@ MACHINE_COLUMNS = (
     Column(key="target", title="target"),
     Column(key="state", title="state"),
     Column(key="worker", title="doing", drop=1),
-    Column(key="done", title="done", right=True, drop=1),
+    Column(key="done", title="jobs", right=True, drop=1),
     Column(key="failed", title="failed", right=True, drop=1),
     Column(key="health", title="health", drop=1),
     Column(key="processors", title="procs", right=True, drop=1),
@@ -242,7 +242,11 @@ def _worker(machine: MachineState) -> Cell:
 def describe_work(machine: MachineState) -> str:
     """Return what a worker does and has done; empty if nothing is known."""
     state = _activity(machine)
-    counts = {"running": machine.jobs_running, "done": machine.jobs_done, "failed": machine.jobs_failed}
+    counts = {
+        "running": machine.jobs_running,
+        "ended": machine.jobs_done,
+        "of them failed": machine.jobs_failed,
+    }
     jobs = ", ".join(f"{count} {what}" for what, count in counts.items() if count is not None)
     words = WORKER_STATES[state][1] if state in WORKER_STATES else state
     return "; ".join(filter(None, (words, jobs and f"jobs: {jobs}")))

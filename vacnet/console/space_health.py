@@ -8,7 +8,14 @@ from msgspec.structs import replace
 
 from vacnet.api.answers import SpaceState
 from vacnet.api.causes import OUTAGE, Cause
-from vacnet.api.conditions import CHECK_OR_REMOVE, SET_UP_OR_CHECK, START_OR_REMOVE, Measure, SpaceCondition
+from vacnet.api.conditions import (
+    CHECK_OR_REMOVE,
+    SET_UP_OR_CHECK,
+    START_OR_REMOVE,
+    Measure,
+    SpaceCondition,
+    Topic,
+)
 from vacnet.api.processors import processors_of
 from vacnet.api.space import Trouble
 from vacnet.api.status import Status
@@ -25,6 +32,10 @@ WORST_FIRST = (Status.CRITICAL, Status.WARNING, Status.UNKNOWN, Status.OK)
 """What is known to be wrong goes before what is not known, as in Nagios."""
 
 
+UNDETERMINED = "U"
+"""What monitoring plugins print in place of a value that they do not know."""
+
+
 def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
     """Return the result for the space that a factory sees."""
     domain = common_domain(one.name for one in state.factories)
@@ -38,6 +49,9 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
     live = sum(one.is_live for one in state.factories)
     counts = processors_of(state)
     waiting = sum(one.waiting or 0 for one in state.targets)
+    unpolled = {one.target for one in troubles if one.name == Topic.QUEUES}
+    is_partial = any(one.waiting is None and one.name in unpolled for one in state.targets)
+    jobs = f"{waiting}+ jobs" if waiting else "an unknown number of jobs"
     troubled = {name for one in findings if one.status for name in one.factories}
     reserve = f"{counts.reserve} more in reserve, " if counts.reserve else ""
     away = sum(one.is_away for one in state.factories)
@@ -51,11 +65,12 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
             f"{state.space}: {live} of {plural(len(state.factories), 'host')} live, "
             + (f"{away} away, " if away else "")
             + f"{counts.in_use} of {plural(counts.total, 'processor')} in use, "
-            f"{reserve}{plural(waiting, 'job')} waiting"
+            f"{reserve}{jobs if is_partial else plural(waiting, 'job')} waiting"
         ),
         performance=(
             f"hosts_live={live};;;0;{len(state.factories)} hosts_in_trouble={len(troubled)};;;0 "
-            f"processors_in_use={counts.in_use};;;0;{counts.total} jobs_waiting={waiting};;;0"
+            f"processors_in_use={counts.in_use};;;0;{counts.total} "
+            f"jobs_waiting={UNDETERMINED if is_partial else waiting};;;0"
         ),
     )
 

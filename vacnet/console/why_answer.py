@@ -52,6 +52,15 @@ def last_bad_machine(
     return None
 
 
+def _unacked(target: TargetState | None) -> str:
+    if target is None or not target.jobs_unacked:
+        return ""
+    return (
+        f"{plural(target.jobs_unacked, 'task')} unacked: held by workers, or left by one that crashed; "
+        "such tasks return to the queue only after the library's timeout, which can be an hour"
+    )
+
+
 def last_crash(here: Machines, name: str) -> MachineState | None:
     """Return a target's last failed machine on one host, unless that is long ago and a later one did well."""
     crashed = _last_ended(here, name, {Kind.ERROR})
@@ -125,7 +134,7 @@ def answer(
         *facts,
         ("Here", obstacle_lines(passed_over)),
         ("Past", proof["Past"][:1]),
-        ("Queue", proof["Queue"]),
+        ("Queue", [*proof["Queue"], _unacked(target)]),
         ("Minimum", proof["Minimum"]),
         ("Reserve", proof["Reserve"]),
         ("Rollout", proof["Rollout"]),

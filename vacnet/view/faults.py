@@ -50,7 +50,7 @@ def failing_trial(target: ScheduledTarget) -> Problem | None:
     if not (failed := target.rollout.judge.failures_on_trial(target.local)):
         return None
     name = target.name
-    text = f"all {failed} jobs of {name}'s new workers have failed, and the rollout waits for more results"
+    text = f"all {failed} attempts of {name}'s new workers have failed; the rollout waits for more results"
     remedy = f"read `vacnet logs {name} --space`, and roll back with `vacnet config push --undo` if necessary"
     return TargetProblem("rollout.failing", text, remedy, target=name)
 

@@ -32,7 +32,7 @@ def with_figures(shown: TargetState, target: ScheduledTarget, totals: SpaceTotal
     queue = target.definition.queue
     if queue and rates.oldest_seconds is not None:
         rates = replace(rates, is_oldest_partial=not queue.library.notes_job_times)
-    unacked = _unacked(target, reports)
+    unacked = None if shown.waiting is None else _unacked(target, reports)
     return replace(
         shown,
         jobs=None if rates == _NO_RATES else rates,
@@ -122,9 +122,7 @@ def _with_hour(rates: JobRates, target: ScheduledTarget, totals: SpaceTotals, no
 
 def _unacked(target: ScheduledTarget, reports: Collection[TargetReport]) -> Unacked | None:
     queue = target.definition.queue
-    if not (
-        queue and queue.library.prefetches and target.demand.is_known and target.definition.is_long_running
-    ):
+    if not (queue and queue.library.prefetches and target.definition.is_long_running):
         return None
     answered = (one.row for one in reports if one.live and one.row.waiting_at is not None)
     newest = max(answered, key=lambda row: row.waiting_at or 0.0, default=None)

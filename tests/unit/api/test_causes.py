@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.support import past
-from tests.support.answer_builders import make_factory, make_view
+from tests.support.answer_builders import make_factory, make_target, make_view
 from tests.support.scenes import NOW
 from vacnet.api.answers import Condition
 from vacnet.api.causes import causes_of
@@ -85,6 +85,15 @@ def test_a_dead_server_is_one_message_that_names_it_within_80_columns():
     assert DEAD in line(result)[:80]
     assert need.text.index(DEAD) == 0
     wording.check([line(result), need.text])
+
+
+@pytest.mark.usefixtures("utc")
+@pytest.mark.parametrize("elsewhere", [0, 7])
+def test_the_jobs_of_a_dead_server_are_not_counted_as_none(elsewhere):
+    targets = make_target("mail", waiting=None), make_target("shop", waiting=elsewhere)
+    result = judge_space(replace(space_with(outage("mail")), targets=targets), Thresholds())
+    assert result.performance.endswith("jobs_waiting=U;;;0")
+    wording.check(result.summary)
 
 
 @pytest.mark.usefixtures("utc")

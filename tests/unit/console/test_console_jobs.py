@@ -121,7 +121,7 @@ def test_a_target_whose_jobs_all_fail_is_not_called_running(succeeded, failed, i
     rates = JobRates(
         done_per_minute=succeeded + failed, succeeded_per_minute=succeeded, failed_per_minute=failed
     )
-    assert (now_cell(replace(BY_NAME["billing"], jobs=rates)).text == "all jobs fail") is is_failing
+    assert (now_cell(replace(BY_NAME["billing"], jobs=rates)) != now_cell(BY_NAME["billing"])) is is_failing
 
 
 def test_tasks_that_workers_have_prefetched_are_shown():

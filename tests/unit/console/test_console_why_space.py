@@ -168,3 +168,8 @@ def test_a_failed_poll_that_stops_nothing_does_not_come_first(changes):
 def test_more_jobs_than_the_workers_are_sized_for_are_explained():
     queue = replace(SILENT, waiting=0, asked_by=HERE, running=8, slots=4, fails_on=(HERE, SMALL))
     wording.check(describe_queue(queue))
+
+
+def test_tasks_that_a_crashed_worker_may_have_left_are_named():
+    stranded = site(targets=(make_target("train", jobs_unacked=5),))
+    assert "5 tasks" in page(FULL, stranded, {})[1]
