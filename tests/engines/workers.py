@@ -52,8 +52,8 @@ class Environment:
 
 ENVIRONMENT = Environment(LOCK)
 WORKERS = ENVIRONMENT.home
-FOR_RELEASES = Environment(LOCK.with_name("run.txt"))
-"""vacnet's own libraries, for its earlier releases."""
+FOR_RELEASES = Environment(LOCK.with_name("openstack.txt"))
+"""vacnet's own libraries with those for a cloud, for its earlier releases."""
 
 
 def run_installer(*words: str | Path) -> None:
