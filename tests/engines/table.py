@@ -211,7 +211,8 @@ ENGINES: Mapping[str, Engine] = {
             probe=workers.FOR_RELEASES.probe,
             packages=("python3-venv",),
             start=workers.FOR_RELEASES.installed,
-            on_demand=True,
+            # Where it is needed, it comes first, because a test may ask from a network that has no way out.
+            on_demand=hasattr(os, "pidfd_open"),
         ),
         Engine(name="rpm", probe=probe_rpm, packages=("rpm",), on_demand=True),
         Engine(name="shells", probe=probe_shells, packages=("zsh", "fish"), on_demand=True),
