@@ -178,7 +178,7 @@ SECTIONS = {
             "logs:events",
             "Show the events of a factory, such as started workers, changed settings and warnings.",
         ),
-        "history": ("history:history", "Summarise how this host's workers ended, and how long they ran."),
+        "history": ("history:history", "Summarise how workers ended and, with --space, what happened."),
         "accounting": (
             "accounting:accounting",
             "Show resource usage, or export it for spreadsheets, APEL and AUDITOR.",

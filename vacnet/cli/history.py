@@ -39,7 +39,7 @@ def history(
     dark: bool = False,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Summarise how this host's workers ended, and how long they ran.
+    """Summarise how workers ended and, with --space, what happened.
 
     `--by kind` groups workers into VM (virtual machine), DC (Docker), SC
     (Apptainer) and PR (process). `--by code` groups them by the code in their

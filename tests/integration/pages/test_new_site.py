@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.engine("nspawn"), pytest.mark.timeou
 DOCS = CHECKOUT / "docs"
 BROKER = "redis://:PASSWORD@vac01.example.org"
 CELERY = "/opt/shop/venv/bin/celery"
+SET_ALERT_COMMAND = "echo 'factory.alert_command = \"/bin/cat\"' >/etc/vacnet/conf.d/alert.local.toml"
 WITHOUT_SCREEN = "{{ {} || true; }} 2>&1 | grep 'no picture'"
 IN_TERMINAL = """
 timeout 120 sh -c 'until grep -qs SIMULATED screen; do sleep 0.2; done; printf q' |
@@ -201,6 +202,7 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts, month):
         "vacnet drain --reason TEXT": "{}; vacnet undrain",  # a later command waits for all drains
         "vacnet config push --undo": "echo >>/etc/vacnet/conf.d/shop.toml; vacnet config push --yes\n{}",
         "vacnet logs shop --space --follow --tail 0": "timeout 10 {} || [ $? = 124 ]",
+        "vacnet alert test": f"{SET_ALERT_COMMAND}\nfor _ in $(seq 30); do {{}} && exit; sleep 1; done; false",
         "vacnet delivery run": "timeout 10 {} || [ $? = 124 ]",
         # This site's machines are processes. `libvirt/test_vm_screen.py` saves real screens.
         **{f"vacnet logs {name} --screen FILE": WITHOUT_SCREEN for name in ("MACHINE", "vac02-01")},
