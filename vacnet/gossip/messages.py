@@ -300,11 +300,23 @@ def _shortened(value: object) -> object:
             while fields[-1] is None:
                 fields = fields[:-1]
             return fields
-        case Announce() | Origin() if value.rows:
-            return msgspec.structs.replace(value, rows=[*map(_shortened, value.rows)])
+        case WireFactory():
+            shared = value.shared and _without_last_defaults(value.shared)
+            return _without_last_defaults(msgspec.structs.replace(value, shared=shared))
+        case Announce() | Origin() if value.rows or value.factory:
+            rows = [*map(_shortened, value.rows)]
+            return msgspec.structs.replace(value, factory=_shortened(value.factory), rows=rows)
         case Rows():
             return msgspec.structs.replace(value, origins=[*map(_shortened, value.origins)])
     return value
+
+
+def _without_last_defaults(row: Struct) -> tuple[object, ...]:
+    fields = list(msgspec.structs.astuple(row))
+    defaults = list(row.__struct_defaults__)
+    while defaults and fields[-1] == defaults.pop():
+        fields.pop()
+    return tuple(fields)
 
 
 def decode(kind: int, body: bytes) -> Message:

@@ -489,3 +489,13 @@ def test_a_copy_of_anothers_window_is_told_at_leisure_and_ones_own_window_is_new
         )
         is ChangeSize.MINOR
     )
+
+
+@pytest.mark.parametrize(("is_blocked", "fields"), [(False, 19), (True, 22)])
+def test_the_last_fields_of_a_factorys_row_are_sent_only_if_they_are_used(is_blocked, fields):
+    row = FactoryRow(name="f", shared=SharedSettings(0, b""), is_blocked=is_blocked)
+    news = messages.Announce(0, 1, 1, urgent=False, factory=codec.factory_to_wire(row, 1, None, NOW), rows=[])
+    sent = messages.encode(news)
+    factory = msgpack.unpackb(sent)[4]
+    assert (len(factory), len(factory[18])) == (fields, 4)
+    assert messages.decode(messages.Type.ANN, sent) == news
