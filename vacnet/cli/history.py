@@ -19,13 +19,11 @@ from vacnet.command_errors import CommandError, UsageError
 from vacnet.console.history import HOUR, history_view
 from vacnet.console.status_line import WaitingLine
 from vacnet.exits import Exit
-from vacnet.problems import Problem
 
 By = Literal["target", "hour", "day", "outcome", "code", "kind", "factory"]
 
 ANSWER_SECONDS = 30.0
 """How long to wait for an answer: on a slow disk, counting the machines of months takes seconds."""
-EMPTY_PERIOD = Problem("time.empty-period", "--until must be later than --since")
 
 
 def history(
@@ -95,8 +93,6 @@ def _count(
     target: tuple[str, ...], period: tuple[float, float], by: By, options: FactoryOptions, *, space: bool
 ) -> None:
     begin, end = period
-    if end <= begin:
-        raise UsageError(EMPTY_PERIOD)
     client = output.client_for(options, ANSWER_SECONDS)
     with WaitingLine("counting ended machines"):
         if space or by == "factory":
@@ -176,7 +172,7 @@ def _plot(
             "usage.conflict", "a plot --by kind always shows all targets", "omit the target names"
         )
     if period[1] < period[0] + 1:
-        raise UsageError(EMPTY_PERIOD)
+        raise UsageError("time.empty-period", "--until must be later than --since")
     client = output.client_for(options, ANSWER_SECONDS)
     console = table.console_for()
     points = (

@@ -202,7 +202,7 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts, month):
         "vacnet drain --reason TEXT": "{}; vacnet undrain",  # a later command waits for all drains
         "vacnet config push --undo": "echo >>/etc/vacnet/conf.d/shop.toml; vacnet config push --yes\n{}",
         "vacnet logs shop --space --follow --tail 0": "timeout 10 {} || [ $? = 124 ]",
-        "vacnet alert test": f"{SET_ALERT_COMMAND}\nfor _ in $(seq 30); do {{}} && exit; sleep 1; done; false",
+        "vacnet alert test": f"{SET_ALERT_COMMAND}\nfor _ in $(seq 9); do {{}} && exit; sleep 3; done; false",
         "vacnet delivery run": "timeout 10 {} || [ $? = 124 ]",
         # This site's machines are processes. `libvirt/test_vm_screen.py` saves real screens.
         **{f"vacnet logs {name} --screen FILE": WITHOUT_SCREEN for name in ("MACHINE", "vac02-01")},

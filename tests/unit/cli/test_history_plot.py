@@ -40,7 +40,6 @@ def test_svg_goes_to_its_file(vacnet, daemon, tmp_path):
         ("--plot --by day", 2),
         ("--plot --by kind atlas", 2),
         ("--plot --since 1h --until 2h", 2),
-        ("--since 1h --until 3h", 2),
         ("--dark", 2),
         ("--plot atls", 66),
         ("--svg /dev/null/plot.svg", 1),
