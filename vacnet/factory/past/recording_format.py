@@ -46,7 +46,7 @@ from vacnet.gossip.messages import Address
 from vacnet.gossip.security import CipherError, KeyRing, key_id
 from vacnet.problems import Problem, ProblemError
 from vacnet.quantities import plural
-from vacnet.view.space import view_of
+from vacnet.view.space import ViewBuilder
 
 _ROOMS: Final = (
     "vacnet.agent.",
@@ -274,7 +274,9 @@ Entry = RecordingHeader | RecordedState | RecordedInput | RecordedDigest
 
 
 def view_digest(agent: Agent, now: float) -> bytes:
-    return hashlib.blake2b(repr(view_of(agent, now)).encode(), digest_size=16).digest()
+    """The totals of work begin anew, because they depend on when people looked, which is not recorded."""
+    view = ViewBuilder(agent.scheduler, agent.activity, {}, now).view()
+    return hashlib.blake2b(repr(view).encode(), digest_size=16).digest()
 
 
 def sent_datagrams(effects: Iterable[Effect]) -> Sent:
