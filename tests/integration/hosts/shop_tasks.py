@@ -20,7 +20,7 @@ WAITING = 24
 if VERSION.startswith("crashes"):
     sys.exit("the configuration is invalid")
 if VERSION == "hangs":
-    time.sleep(3600)
+    time.sleep(3600)  # this version hangs
 
 app = Celery(broker=REDIS_URL)
 redis = Redis.from_url(REDIS_URL)
@@ -28,7 +28,7 @@ redis = Redis.from_url(REDIS_URL)
 
 def work(number):
     start = time.time()
-    time.sleep(0.2 if VERSION == "fails" else JOB_SECONDS)
+    time.sleep(0.2 if VERSION == "fails" else JOB_SECONDS)  # the job itself
     redis.rpush("ends", json.dumps([number, VERSION, WORKER, start, time.time()]))
     if VERSION == "fails":
         raise KeyError(number)
@@ -42,7 +42,7 @@ def keep_filled(kind):
     count, queue = 0, Queue("jobs", connection=redis)
     while not redis.exists("enough"):
         if redis.llen(queue.key if kind == "rq" else "jobs") >= WAITING:
-            time.sleep(0.1)
+            time.sleep(0.1)  # polls: Redis does not announce that the queue has room
             continue
         if kind == "rq":
             queue.enqueue("shop_tasks.work", count)

@@ -202,6 +202,7 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts, month):
         "vacnet drain --reason TEXT": "{}; vacnet undrain",  # a later command waits for all drains
         "vacnet config push --undo": "echo >>/etc/vacnet/conf.d/shop.toml; vacnet config push --yes\n{}",
         "vacnet logs shop --space --follow --tail 0": "timeout 10 {} || [ $? = 124 ]",
+        # The factory does not announce that it has read the new setting.
         "vacnet alert test": f"{SET_ALERT_COMMAND}\nfor _ in $(seq 9); do {{}} && exit; sleep 3; done; false",
         "vacnet delivery run": "timeout 10 {} || [ $? = 124 ]",
         # This site's machines are processes. `libvirt/test_vm_screen.py` saves real screens.

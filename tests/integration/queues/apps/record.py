@@ -16,7 +16,7 @@ def work(name, seconds):
     _note("start", name)
     end = time.monotonic() + seconds
     while (left := end - time.monotonic()) > 0 and not (JOBS / f"{name}.go").exists():
-        time.sleep(min(left, 0.1))
+        time.sleep(min(left, 0.1))  # the job itself, which looks for the file meanwhile
     if name.startswith("bad") or (JOBS / "outage").exists():
         raise ConnectionError(name)
     _note("end", name)
