@@ -129,6 +129,15 @@ def served(site):
         return login.line().decode().strip()
 
 
+def test_a_host_is_judged_by_its_last_settings_file_as_its_factory_would(hosts):
+    config = hosts.settings("wn02.test", space="overridden")
+    (config / "conf.d").mkdir()
+    (config / "conf.d/space.toml").write_text('space.name = "test"\n')
+    assert served(hosts.find(("wn02.test", "192.0.2.2", "wn02.test", config), peers=["wn02.test"])) == str(
+        config
+    )
+
+
 def test_a_listed_host_is_served_in_its_own_directory_at_the_listed_name_whatever_its_address(hosts):
     config = hosts.settings("wn02.test")
     site = hosts.find(("wn02.test", "192.0.2.66", "wn02.test", config), peers=["wn01.test", "wn02.test"])

@@ -47,7 +47,7 @@ class Factory:
         self.is_readable = _may(os.R_OK, *files, config / "conf.d", self.key_file)
 
     def value(self, *keys: str) -> object:
-        for table in self._tables:
+        for table in reversed(self._tables):  # a later file overrides an earlier one
             found: object = table
             for key in keys:
                 found = found.get(key) if isinstance(found, dict) else None
