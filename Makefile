@@ -61,8 +61,7 @@ demo: ## three factories on this machine do real work before your eyes; MODEL=do
 	@$(PYTHON_BIN) -m tools.demo --model $(MODEL) --factories $(FACTORIES) --seed $(SEED) $(if $(TILES),--tiles $(TILES))
 
 testbed: ## five hypervisors on this machine, each with its own engine; TESTBED=status, space, kill 2, down ...
-	@tools/bootstrap run
-	@$(PYTHON_BIN) -m tools.testbed $(TESTBED)
+	@./testbed $(TESTBED)
 
 # In a new checkout, every worker would compile all tests. Two processes compile half each instead.
 test: ## the quick tests: three minutes at most, with no engine and no root

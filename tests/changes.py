@@ -103,6 +103,7 @@ TESTS_OF = {
     "tools/rpm": integration("test_rpm.py"),
     "tools/site": integration("pages/test_site.py"),
     "tools/space": (*TOOLS, "tests/integration"),
+    "testbed": integration("testbed"),
     "tools/testbed": (*TOOLS, *integration("testbed")),
     "tools/waiting.py": ALL,
     "pyproject.toml": ALL,

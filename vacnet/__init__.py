@@ -1,3 +1,3 @@
 """vacnet: a peer-to-peer cluster that starts queue workers and grid pilots."""
 
-__version__ = "0.45.0"
+__version__ = "0.46.0"

@@ -108,6 +108,11 @@ def probe_sshd() -> str:
     return lacks(ssh | {"ip": "iproute2", "pgrep": "procps"})
 
 
+def probe_site_testbed() -> str:
+    """Return why the testbed cannot run a user's site without building an image; empty when it can."""
+    return lacks({"sshd": "openssh-server", "dnsmasq": "dnsmasq-base", "socat": "socat"})
+
+
 def probe_slurm() -> str:
     """Return why tests cannot have a Slurm of their own; empty when they can.
 

@@ -43,6 +43,7 @@ from tests.engines.probe import (
     probe_registry,
     probe_rpm,
     probe_shells,
+    probe_site_testbed,
     probe_slurm,
     probe_sshd,
     probe_systemd_guest,
@@ -221,6 +222,12 @@ ENGINES: Mapping[str, Engine] = {
             name="slurm",
             probe=probe_slurm,
             packages=("slurmctld", "slurmd", "slurm-client", "munge", "iproute2"),
+            on_demand=True,
+        ),
+        Engine(
+            name="site-testbed",
+            probe=probe_site_testbed,
+            packages=("openssh-server", "dnsmasq-base", "socat"),
             on_demand=True,
         ),
         Engine(

@@ -1,8 +1,9 @@
-"""`python -m tools.testbed up 5`: five hypervisors on this host; see `--help`."""
+"""Several hosts on one computer, with docker-in-docker. `testbed up 5 --from DIRECTORY` runs your site."""
 
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import subprocess
 import sys
@@ -12,35 +13,57 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from tools.space.space import COMMAND
-from tools.testbed.node import RUNNING, WAYS, TestbedError
+from tools.testbed.node import RUNNING, WAYS, Plan, SitePlan, TestbedError
+from tools.testbed.site import notes
+from tools.testbed.site.files import ALERTS, check_source
+from tools.testbed.site.servers import find_servers
+from tools.testbed.site.site import Site, up_site
 from tools.testbed.testbed import Testbed, down, up
+from vacnet.config.mounts import parse_mount
+from vacnet.config.options import SECTIONS
+from vacnet.exits import Exit
 
 NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,30}")
 LOGS = ("node", "engine", "factory")
 PERCENT_MAX = 100.0
+FOR_SITES = ("push", "load", "alerts")
 
 
 def main(arguments: Sequence[str]) -> int:
     """Carry out one command line and return its exit code."""
     parser = _parser()
     options, more = parser.parse_known_args(arguments)
-    if more and options.command != "space":
+    if more and options.command not in {"space", "push"}:
         parser.error(f"{options.command} does not know {' '.join(more)}")
     options.more = more
     try:
         if options.command in {"up", "down"}:
             return options.run(options) or 0
-        testbed = Testbed.find(options.name)
+        testbed = _find(options)
         if "node" in options:
             options.node = testbed.node(options.node)
         return options.run(testbed, options) or 0
     except (TestbedError, TimeoutError) as error:
         sys.stderr.write(f"testbed: {error}\n")
         return 1
+    except PermissionError as error:
+        sys.stderr.write(f"testbed: no permission for {error.filename}; use sudo\n")
+        return 1
+    except KeyboardInterrupt:
+        return Exit.INTERRUPTED
+
+
+def _find(options: Namespace) -> Testbed:
+    testbed = Testbed.find(options.name)
+    if testbed.plan.site:
+        return Site(testbed.directory, testbed.plan)
+    if options.command in FOR_SITES:
+        raise TestbedError(f"{options.command} is for a testbed that was started with --from")
+    return testbed
 
 
 def _parser() -> ArgumentParser:  # noqa: PLR0915 (a flat list of commands)
-    parser = ArgumentParser(prog="python -m tools.testbed", description=__doc__)
+    parser = ArgumentParser(prog="testbed", description=__doc__)
     parser.add_argument("--name", type=_name, default="testbed", help="of the testbed (default: %(default)s)")
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
@@ -54,10 +77,11 @@ def _parser() -> ArgumentParser:  # noqa: PLR0915 (a flat list of commands)
         return made
 
     one = command("up", "make N nodes and wait until they see each other", _up)
-    one.add_argument("count", type=int, metavar="N")
-    one.add_argument("--way", choices=WAYS, help="to keep nodes (default: the first that works)")
-    one.add_argument("--image", default="", help="of the nodes (default: made of what is at hand)")
-    one.add_argument("--source", default="", choices=("skeleton", "debian"), help="of the image that is made")
+    _add_options_of_up(one)
+    command("push", "push your directory again, with its images; takes the options of `config push`", _push)
+    one = command("load", "copy images from this computer to the nodes", _load)
+    one.add_argument("images", nargs="*", metavar="IMAGE", help="(default: those in the nodes' settings)")
+    command("alerts", "show the alerts that the site would have sent", _alerts)
     command("status", "say what nodes there are, what they see, what is wrong", _status)
     command("space", "show the space, as `vacnet space` on the first node that runs does", _space)
     one = command("partition", "cut the network into sides: partition 1,2 / 3,4,5", _partition)
@@ -90,8 +114,35 @@ def _parser() -> ArgumentParser:  # noqa: PLR0915 (a flat list of commands)
     one.add_argument("--of", action="append", choices=LOGS, help="only of this (default: all)")
     one.add_argument("--lines", type=int, default=20, help="so many last ones (default: %(default)s)")
     one.add_argument("--follow", action="store_true", help="go on until Ctrl-C")
-    command("down", "end all of it and leave nothing", _down)
+    one = command("down", "end all of it and leave nothing", _down)
+    one.add_argument("--keep-image", action="store_true", help="keep the nodes' image for the next `up`")
     return parser
+
+
+def _add_options_of_up(up: ArgumentParser) -> None:
+    up.add_argument("count", type=_count, metavar="N")
+    up.add_argument("--processors", type=_count, default=4, help="that each node offers (default: 4)")
+    up.add_argument("--way", choices=WAYS, help="to run nodes (default: the first that works)")
+    up.add_argument("--image", default="", help="of the nodes (default: made of what is at hand)")
+    up.add_argument("--source", default="", choices=("skeleton", "debian"), help="of the image that is made")
+    add = up.add_argument_group("your own site").add_argument
+    add("--from", dest="directory", type=Path, help="that has conf.d and files (default: run an example)")
+    add(
+        "--reach",
+        action="append",
+        default=[],
+        metavar="HOST:PORT[=HOST:PORT]",
+        help="let nodes reach an address of your settings; after =, the server that they get in its place",
+    )
+    add("--compose", action="append", default=[], metavar="PROJECT", help="let nodes reach its services")
+    add("--mount", action="append", default=[], metavar="PATH[:INSIDE[:ro]]", help="give nodes these files")
+    add("--memory", metavar="SIZE", help="that each node offers (default: 2 GiB for each processor)")
+
+
+def _count(text: str) -> int:
+    if not text.isdecimal() or not int(text):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number from 1")
+    return int(text)
 
 
 def _name(text: str) -> str:
@@ -102,17 +153,76 @@ def _name(text: str) -> str:
 
 def _up(options: Namespace) -> None:
     began = time.monotonic()
+    if os.geteuid() != 0:
+        raise TestbedError("nodes need root: use sudo")
     ways = (options.way,) if options.way else tuple(WAYS)
-    testbed = up(options.name, options.count, ways=ways, image_name=options.image, source=options.source)
+    testbed = _up_site(options, ways) if options.directory else _up_example(options, ways)
     way, seconds = WAYS[testbed.plan.way], time.monotonic() - began
     print(f"{options.count} nodes see each other after {seconds:.1f} s; they are {way.words}")
     if way.flags:
         print(f"  {' '.join(way.flags)}")
 
 
+def _up_example(options: Namespace, ways: Sequence[str]) -> Testbed:
+    if given := [name for name in ("reach", "compose", "mount", "memory") if getattr(options, name)]:
+        raise TestbedError(f"--{given[0]} needs --from, with the directory that has your conf.d and files")
+    chosen = {"image_name": options.image, "source": options.source, "processors": options.processors}
+    return up(options.name, options.count, ways=ways, **chosen)
+
+
+def _up_site(options: Namespace, ways: Sequence[str]) -> Site:
+    if not (ways := [way for way in ways if WAYS[way].flags]):
+        raise TestbedError(
+            "--from needs containers: without them, your workers would see this computer's files"
+        )
+    check_source(options.directory)
+    site = SitePlan(
+        source=str(options.directory.resolve()),
+        memory=_size(options.memory) if options.memory else f"{2 * options.processors} GiB",
+        servers=find_servers(options.reach, options.compose),
+        mounts=tuple(map(_mount, options.mount)),
+    )
+    print(notes.REAL_QUEUE, *notes.reach_lines(site.servers), sep="\n", flush=True)
+    plan = Plan(name=options.name, way="", processors=options.processors, site=site)
+    return up_site(plan, options.count, ways=ways, image_name=options.image, source=options.source)
+
+
+def _size(text: str) -> str:
+    if not SECTIONS["factory"]["memory"].accepts(text):
+        raise TestbedError(f"--memory {text} is not a size such as 16GiB")
+    return text
+
+
+def _mount(text: str) -> str:
+    """Return a mount for `docker run`, which would make a source that is missing, or take it for a volume."""
+    mount = parse_mount(text)
+    source = Path(mount.source).expanduser().absolute()
+    inside = str(source) if mount.inside == mount.source else mount.inside
+    if not source.exists():
+        raise TestbedError(f"--mount {text}: {source} does not exist")
+    if not inside.startswith("/"):
+        raise TestbedError(f"--mount {text}: write PATH, PATH:/INSIDE or PATH:/INSIDE:ro")
+    return f"{source}:{inside}{':ro' if mount.read_only else ''}"
+
+
 def _down(options: Namespace) -> None:
-    down(options.name)
-    print(f"nothing is left of the testbed {options.name}")
+    down(options.name, keep_image=options.keep_image)
+    print(f"nothing is left of the testbed {options.name}{' but the image' if options.keep_image else ''}")
+
+
+def _push(site: Site, options: Namespace) -> int:
+    return site.push(options.more)
+
+
+def _load(site: Site, options: Namespace) -> None:
+    site.load(options.images)
+
+
+def _alerts(site: Site, _: Namespace) -> None:
+    file = site.shared / ALERTS
+    text = file.read_text(encoding="utf-8") if file.exists() else ""
+    subject = f"\nvacnet {site.plan.name}: "
+    print(text.replace(subject, f"\n\n---\n{subject}").strip() or "no alerts so far")
 
 
 def _status(testbed: Testbed, _: Namespace) -> None:
@@ -127,6 +237,8 @@ def status(testbed: Testbed) -> Iterator[str]:
         state = testbed.state(node)
         seen = node.summary(len(nodes)) if state == RUNNING else ""
         yield f"{node.name:8} {node.address:15} {state:8} {seen}".rstrip()
+    if testbed.plan.site:
+        yield from notes.reach_lines(testbed.plan.site.servers)
     if faults.cuts:
         yield "network: cut: " + ", ".join(f"{a}->{b}" for a, b in faults.cuts)
     if faults.loss_percent:
@@ -136,11 +248,12 @@ def status(testbed: Testbed) -> Iterator[str]:
 
 
 def _space(testbed: Testbed, options: Namespace) -> int:
-    for node in testbed.nodes:
-        if testbed.state(node) == RUNNING:
-            command = [*COMMAND[:-2], "space", "--socket", str(node.socket), *options.more]
-            return subprocess.run(command, check=False).returncode
-    raise TestbedError("no node runs: `restart` or `add` one")
+    node = testbed.first_member()
+    command = [*COMMAND[:-2], "space", "--socket", str(node.socket), *options.more]
+    # The dashboard reads logs by ssh, which works only in a node; a browser cannot reach one.
+    if testbed.plan.site and "--web" not in options.more:
+        command = testbed.inside(node, ["vacnet", "space", *options.more], terminal=sys.stdout.isatty())
+    return subprocess.run(command, check=False).returncode
 
 
 def _partition(testbed: Testbed, options: Namespace) -> None:
@@ -175,6 +288,11 @@ def _restart(testbed: Testbed, options: Namespace) -> None:
 def _add(testbed: Testbed, options: Namespace) -> None:
     (node,) = testbed.add(disk_mib=options.disk_mib)
     print(f"{node.name} is there")
+    if testbed.plan.site:
+        member = testbed.first_member().number
+        print("It has no settings yet. To add it to the space, as on a real site:")
+        print(f"  testbed exec {member} vacnet peers add {node.factory}")
+        print(f"  testbed exec {member} vacnet config push")
 
 
 def _upgrade(testbed: Testbed, options: Namespace) -> None:

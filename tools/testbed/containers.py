@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tools.engine import pack, probe_docker
 from tools.space.space import CHECKOUT
-from tools.testbed.node import ENDED, PAUSED, RUNNING, WAYS, Node, Plan, TestbedError
+from tools.testbed.node import ENDED, PAUSED, RUNNING, WAYS, Node, Plan, TestbedError, shared_of
 
 LABEL = "vacnet.testbed"
 STOP_SECONDS = 15
@@ -65,7 +65,7 @@ class ContainerRunner:
             return found.removesuffix(".0/24")
         problem = ""
         for subnet in SUBNETS:
-            network = [f"--label={self._label}", f"--subnet={subnet}.0/24", self._network]
+            network = ["--internal", f"--label={self._label}", f"--subnet={subnet}.0/24", self._network]
             try:
                 docker("network", "create", *network)
                 return subnet
@@ -142,6 +142,9 @@ class ContainerRunner:
         tops = sorted(path for path in read if not any(path.is_relative_to(other) for other in read - {path}))
         read_only = [usr, *tops] if self._plan.host_usr else tops
         volumes = [f"--volume={path}:{path}:ro" for path in read_only]
+        if site := self._plan.site:
+            shared = shared_of(self._plan.name)
+            volumes += [f"--volume={mount}" for mount in (f"{shared}:{shared}", *site.mounts)]
         return [f"--volume={node.directory}:{node.directory}", *volumes]
 
 
@@ -149,6 +152,7 @@ class ContainerRunner:
 
 IMAGE = "vacnet-testbed-node"
 PROGRAMS = ("dockerd", "containerd", "runc", "iptables-restore", "ip", "nsenter", "busybox")
+SITE_PROGRAMS = ("docker", "sshd", "ssh", "dnsmasq", "socat", "useradd")
 USR_LINKS = ("bin", "sbin", "lib", "lib64")
 FOLDERS = [
     "usr",
@@ -173,11 +177,15 @@ ETC = [
     "protocols",
     "services",
     "alternatives",
+    "localtime",
+    "ssl/certs",
 ]
-PACKAGES = "docker.io,python3,iproute2,iptables,procps,ca-certificates,busybox-static"
+NEEDED = "docker.io iptables iproute2 busybox-static"
+SITE_NEEDED = f"{NEEDED} openssh-server dnsmasq-base socat"
+PACKAGES = f"{SITE_NEEDED} python3 procps ca-certificates bubblewrap nano"
 
 
-def image(name: str = "", *, source: str = "") -> tuple[str, bool]:
+def image(name: str = "", *, source: str = "", for_site: bool = False) -> tuple[str, bool]:
     """Return the image to use, and whether it takes the host's /usr; one that was made is kept by the engine.
 
     Args:
@@ -185,6 +193,7 @@ def image(name: str = "", *, source: str = "") -> tuple[str, bool]:
         source: `skeleton` (a few files of /etc, and the host's /usr mounted read-only) or `debian`
             (packages of the host's own release by debootstrap: the Python of this checkout runs on its libc);
             empty: the skeleton where this host has what belongs into it.
+        for_site: the nodes will run the user's settings, which takes more programs.
 
     Raises:
         TestbedError: there is none, or no engine answers; the text says what would bring one.
@@ -193,20 +202,31 @@ def image(name: str = "", *, source: str = "") -> tuple[str, bool]:
         raise TestbedError(f"no node image without an engine that keeps it: {problem}")
     if name:
         return name, False
-    if source == "debian" or (not source and _missing()):
+    missing = _missing((*PROGRAMS, *SITE_PROGRAMS) if for_site else PROGRAMS)
+    if source == "debian" or (not source and missing and shutil.which("debootstrap")):
         return _debian(), False
+    if missing:
+        raise TestbedError(
+            f"no node image: this host lacks {', '.join(missing)}; as root: apt-get install "
+            f"{SITE_NEEDED if for_site else NEEDED}, or debootstrap to keep them in the image"
+        )
     return _skeleton(), True
 
 
-def _missing() -> list[str]:
+def remove_image(tag: str) -> None:
+    """Remove an image that was made here, unless another testbed uses it."""
+    if tag.startswith(f"{IMAGE}:"):
+        with suppress(TestbedError):
+            docker("image", "rm", tag)
+
+
+def _missing(needed: Sequence[str]) -> list[str]:
     """Return what this host lacks for a skeleton."""
-    programs = [name for name in PROGRAMS if not (shutil.which(name) or "").startswith("/usr/")]
+    programs = [name for name in needed if not (shutil.which(name, path=PATH) or "").startswith("/usr/")]
     return [*programs, *(f"/{link} as a link" for link in USR_LINKS[:3] if not Path("/", link).is_symlink())]
 
 
 def _skeleton() -> str:
-    if missing := _missing():
-        raise TestbedError(f"no skeleton, this host lacks: {', '.join(missing)}")
     links = {**{name: f"usr/{name}" for name in USR_LINKS}, "var/run": "/run", "var/lock": "/run/lock"}
     files = [(f"etc/{name}", path) for name in ETC if (path := Path("/etc", name)).exists()]
     archive = pack(FOLDERS, links, files, follow_links=False)
@@ -218,15 +238,12 @@ def _skeleton() -> str:
 
 def _debian() -> str:
     release = platform.freedesktop_os_release().get("VERSION_CODENAME", "bookworm")
-    tag = f"{IMAGE}:{release}"
+    tag = f"{IMAGE}:{release}-{hashlib.blake2b(PACKAGES.encode(), digest_size=6).hexdigest()}"
     if _exists(tag):
         return tag
     if shutil.which("debootstrap") is None:
-        raise TestbedError(
-            f"no node image: a skeleton lacks {', '.join(_missing()) or 'nothing'}, and there is no "
-            "debootstrap; as root: apt-get install docker.io iptables iproute2 busybox-static, or debootstrap"
-        )
-    print(f"making the node image from the packages of {release}, about two minutes, once", flush=True)
+        raise TestbedError("no node image: there is no debootstrap; as root: apt-get install debootstrap")
+    print(f"making the node image from {release}, in two minutes; `down --keep-image` keeps it", flush=True)
     with tempfile.TemporaryDirectory(prefix="vacnet-testbed-") as directory:
         _bootstrap(release, Path(directory) / "root")
         print("  into the engine", flush=True)
@@ -239,7 +256,13 @@ def _debian() -> str:
 
 def _bootstrap(release: str, root: Path) -> None:
     """Unpack the packages, and show every twentieth line of how far that is."""
-    command = ["debootstrap", "--variant=minbase", f"--include={PACKAGES}", release, str(root)]
+    command = [
+        "debootstrap",
+        "--variant=minbase",
+        f"--include={PACKAGES.replace(' ', ',')}",
+        release,
+        str(root),
+    ]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, encoding="utf-8"
     ) as bootstrap:

@@ -47,15 +47,16 @@ class NamespaceRunner:
             raise TestbedError("name spaces with an engine each need root: use sudo")
         if not self._first(SWITCH):
             script = f"ip link add {BRIDGE} type bridge && ip link set {BRIDGE} up && exec sleep infinity"
-            self._start(SWITCH, ["unshare", "--net", "sh", "-c", script])
+            start_marked(self._plan.name, SWITCH, ["unshare", "--net", "sh", "-c", script])
             until(self._has_bridge, PATIENCE_SECONDS, "the switch is there")
         return SUBNET
 
     def create(self, node: Node) -> None:
         """Start the node's first process and plug it in."""
         spaces = ["--net", "--mount", "--pid", "--uts", "--ipc", "--fork", "--kill-child", "--mount-proc"]
-        init = [sys.executable, "-m", "tools.testbed.inside.init", str(node.directory)]
-        self._start(node.name, ["unshare", *spaces, "--propagation", "slave", *init])
+        own_engine = ["env", "--unset=DOCKER_HOST"]
+        init = [*own_engine, sys.executable, "-m", "tools.testbed.inside.init", str(node.directory)]
+        start_marked(self._plan.name, node.name, ["unshare", *spaces, "--propagation", "slave", *init])
         until(lambda: self._first(node.name) is not None, PATIENCE_SECONDS, f"{node.name} begins")
         cable = f"v{node.number}"
         with suppress(TestbedError):  # the kernel removes that of an ended node only some time later
@@ -109,20 +110,6 @@ class NamespaceRunner:
             until(lambda left=left: not any(map(_lives, left)), PATIENCE_SECONDS, "all have ended")  # type: ignore[misc]
         remove_cgroups(self.cgroup)
 
-    def _start(self, name: str, command: Sequence[str]) -> None:
-        # Without DOCKER_HOST: a node looks for its own engine, and not for the host's.
-        environment = {key: value for key, value in os.environ.items() if key != "DOCKER_HOST"}
-        environment |= {MARK: f"{self._plan.name} {name}", "PYTHONDONTWRITEBYTECODE": "1"}
-        subprocess.run(
-            ["setsid", "--fork", *command],
-            cwd=CHECKOUT,
-            env=environment,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            check=True,
-        )
-
     def _marked(self) -> Iterator[tuple[psutil.Process, str]]:
         """Yield the processes of this testbed, each with the name of its node."""
         mark = f"{MARK}={self._plan.name} ".encode()
@@ -173,6 +160,20 @@ class NamespaceRunner:
             PATIENCE_SECONDS,
             f"{node.name} is gone",
         )
+
+
+def start_marked(testbed: str, owner: str, command: Sequence[str]) -> None:
+    """Start a process that outlives this command, and that `NamespaceRunner.clear` ends."""
+    environment = {**os.environ, MARK: f"{testbed} {owner}", "PYTHONDONTWRITEBYTECODE": "1"}
+    subprocess.run(
+        ["setsid", "--fork", *command],
+        cwd=CHECKOUT,
+        env=environment,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        check=True,
+    )
 
 
 def _lives(process: psutil.Process) -> bool:

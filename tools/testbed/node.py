@@ -13,6 +13,17 @@ from tools.space.factory import Factory
 
 ADDRESSES_FROM = 10
 """Node 1 has .11: the addresses before it are for the network's gateway."""
+NUMBER_MAX = 254 - ADDRESSES_FROM
+
+
+def directory_of(name: str) -> Path:
+    """Return where a testbed keeps everything; short, for paths of sockets, and the same for every user."""
+    return Path("/var/tmp") / f"vacnet-testbed-{name}"  # noqa: S108 (named, root's, and 0711)
+
+
+def shared_of(name: str) -> Path:
+    """Return the directory that all nodes of a site see."""
+    return directory_of(name) / "shared"
 
 
 class TestbedError(Exception):
@@ -41,6 +52,40 @@ class Faults(msgspec.Struct, frozen=True, kw_only=True):
     """Of all packets between nodes, one way."""
 
 
+class Server(msgspec.Struct, frozen=True, kw_only=True):
+    """A TCP port outside that nodes may reach."""
+
+    host: str
+    port: int
+    """With `host`, what the user's settings call it."""
+    real: str
+    """Its address as this computer sees it, or the name of a container and a port."""
+    is_container: bool = False
+
+    @property
+    def address(self) -> str:
+        """Return its address for nodes."""
+        return f"{self.host}:{self.port}"
+
+
+class SitePlan(msgspec.Struct, frozen=True, kw_only=True):
+    """What nodes need to run the user's own settings."""
+
+    source: str
+    """The directory that has `conf.d` and `files`."""
+    memory: str
+    """That each factory offers."""
+    servers: tuple[Server, ...] = ()
+    mounts: tuple[str, ...] = ()
+    """Of this computer's files into each node, as `docker run` takes them."""
+    images: tuple[str, ...] = ()
+    users: tuple[str, ...] = ()
+    networks: tuple[str, ...] = ()
+    """All that the settings have ever named, so that a node which comes later can also run an undo."""
+    tried: tuple[str, ...] = ()
+    """The targets that could work at some push. If one cannot later, the user wants to see what happens."""
+
+
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """A testbed as it should be: every command reads and writes it, and makes the nodes so."""
 
@@ -59,6 +104,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     made: int = 0
     """The highest number that a node ever had: others remember names and addresses that were removed."""
     faults: Faults = Faults()
+    site: SitePlan | None = None
+    """None: its nodes run the testbed's own example."""
 
     def address(self, number: int) -> str:
         """Return the address of a node."""

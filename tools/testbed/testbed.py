@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import compileall
+import os
 import secrets
 import shutil
 import subprocess
@@ -11,16 +13,19 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
 from tools.space.settings import write_file
+from tools.space.space import CHECKOUT
 from tools.testbed import network, settings
-from tools.testbed.containers import PATH, ContainerRunner, image
+from tools.testbed.containers import PATH, ContainerRunner, image, remove_image
 from tools.testbed.inside.init import InitConfig, write_config
 from tools.testbed.namespaces import NamespaceRunner
 from tools.testbed.node import (
     ENDED,
+    NUMBER_MAX,
     PAUSED,
     RUNNING,
     WAYS,
@@ -30,6 +35,7 @@ from tools.testbed.node import (
     NodeRunner,
     Plan,
     TestbedError,
+    directory_of,
 )
 from tools.waiting import until
 from vacnet.api.client import ClientError
@@ -45,9 +51,7 @@ RELEASE = "release"
 """A file of a node that names what its factory is started from: see `Init.start_factory`."""
 
 
-def directory_of(name: str) -> Path:
-    """Return where a testbed keeps everything; short, for paths of sockets, and the same for every user."""
-    return Path("/var/tmp") / f"vacnet-testbed-{name}"  # noqa: S108 (named, root's, and 0711)
+_Kind = TypeVar("_Kind", bound="Testbed")
 
 
 def up(
@@ -76,44 +80,62 @@ def up(
     Raises:
         TestbedError: there is one of that name, or no way works; the text has why.
     """
-    directory = directory_of(name)
-    if (directory / PLAN).exists():
-        raise TestbedError(f"there is a testbed {name}: end it with `down`, or take another --name")
+
+    def start(testbed: Testbed) -> None:
+        testbed.prepare(image_name, source, files)
+        testbed.add(count, disk_mib=disk_mib)
+        testbed.wait_whole()
+
+    return start_somehow(Testbed, Plan(name=name, way="", processors=processors), ways, start)
+
+
+def start_somehow(
+    kind: type[_Kind], plan: Plan, ways: Sequence[str], start: Callable[[_Kind], None]
+) -> _Kind:
+    """Start a testbed in the first of these ways that works.
+
+    Raises:
+        TestbedError: there is one of that name, or no way works; the text has why.
+    """
+    directory = directory_of(plan.name)
+    if directory.exists():
+        raise TestbedError(f"there is a testbed {plan.name}: end it with `down`, or take another --name")
     problems: dict[str, str] = {}
     for way in ways:
-        testbed = Testbed(directory, Plan(name=name, way=way, processors=processors))
+        testbed = kind(directory, msgspec.structs.replace(plan, way=way))
         try:
-            testbed.prepare(image_name, source, files)
-            testbed.add(count, disk_mib=disk_mib)
-            testbed.wait_whole()
+            start(testbed)
             return testbed
         except (TestbedError, TimeoutError) as error:
             if str(error) not in problems.values():  # four ways want the same engine
                 sys.stderr.write(f"testbed: not as {WAYS[way].words}: {error}\n")
             problems[way] = str(error)
-            down(name)
-    raise TestbedError(
-        "no way to keep nodes works here:\n" + "\n".join(f"{way}: {why}" for way, why in problems.items())
-    )
+            down(plan.name, keep_image=way != ways[-1])
+        except KeyboardInterrupt:
+            down(plan.name)
+            raise
+    raise TestbedError(f"no way to run nodes works here; tried: {', '.join(ways)}")
 
 
-def down(name: str) -> None:
+def down(name: str, *, keep_image: bool = False) -> None:
     """Leave nothing of a testbed, by its name alone: also of one whose `up` was killed.
 
     Raises:
         TestbedError: containers may be left, for the engine that has them does not answer.
     """
     try:
-        way = Testbed.find(name).plan.way
+        plan = Testbed.find(name).plan
     except TestbedError:
-        way = ""
-    NamespaceRunner(Plan(name=name, way="spaces")).clear()
+        plan = Plan(name=name, way="")
+    NamespaceRunner(plan).clear()
     try:
-        ContainerRunner(Plan(name=name, way=way)).clear()
+        ContainerRunner(plan).clear()
     except TestbedError:
         # Without an engine no container can have been made, unless the plan says that some were.
-        if way not in {"", "spaces"}:
+        if plan.way not in {"", "spaces"}:
             raise
+    if not keep_image:
+        remove_image(plan.image)
     shutil.rmtree(directory_of(name), ignore_errors=True)
 
 
@@ -121,6 +143,8 @@ class Testbed:
     """Nodes on this host."""
 
     __test__ = False  # pytest takes classes named Test... for tests
+    path = f"{sys.prefix}/bin:{PATH}"
+    """Of commands that are run in a node."""
 
     def __init__(self, directory: Path, plan: Plan) -> None:
         """Use `up` or `find` instead."""
@@ -136,12 +160,14 @@ class Testbed:
         """
         try:
             plan = msgspec.json.decode((directory_of(name) / PLAN).read_bytes(), type=Plan)
-        except OSError as error:
+        except FileNotFoundError as error:
             raise TestbedError(f"there is no testbed {name}: start one with `up`") from error
         return cls(directory_of(name), plan)
 
     def prepare(self, image_name: str, source: str, files: Mapping[str, str]) -> None:
         """Make directory, image and network."""
+        for package in ("vacnet", "tools"):  # nodes cannot write here, and would compile at every command
+            compileall.compile_dir(CHECKOUT / package, quiet=2, workers=0)
         self.directory.mkdir()
         self.directory.chmod(0o711)
         (self.directory / KEY).touch(mode=0o600)
@@ -152,7 +178,7 @@ class Testbed:
             path.parent.mkdir(parents=True, exist_ok=True)
             write_file(path, text)
         if self.plan.way != "spaces":
-            found, host_usr = image(image_name, source=source)
+            found, host_usr = image(image_name, source=source, for_site=self.plan.site is not None)
             self._change(image=found, host_usr=host_usr)
         self._change(subnet=self.runner.prepare())
 
@@ -166,6 +192,11 @@ class Testbed:
         """Return the nodes, running or not."""
         return tuple(map(self._node, self.plan.nodes))
 
+    @property
+    def running(self) -> list[Node]:
+        """Return the nodes that run."""
+        return [node for node in self.nodes if self.state(node) == RUNNING]
+
     def node(self, name: str) -> Node:
         """Return a node by its name, `node3`, or its number, `3`.
 
@@ -177,6 +208,17 @@ class Testbed:
                 return node
         names = ", ".join(node.name for node in self.nodes)
         raise TestbedError(f"there is no node {name}: they are {names or 'none'}")
+
+    def first_member(self) -> Node:
+        """Return the first node whose factory answers.
+
+        Raises:
+            TestbedError: there is none.
+        """
+        for node in self.running:
+            if node.space():
+                return node
+        raise TestbedError("no node's factory runs: `restart` one")
 
     def state(self, node: Node) -> str:
         """Return `running`, `paused` or `ended`."""
@@ -194,6 +236,8 @@ class Testbed:
             TestbedError: one does not come up; the text has its last words.
         """
         last = self.plan.made
+        if last + count > NUMBER_MAX:
+            raise TestbedError(f"a testbed has addresses for {NUMBER_MAX} nodes")
         added = tuple(NodePlan(number=last + n, disk_mib=disk_mib) for n in range(1, count + 1))
         peers = (self.nodes[:1] or (self._node(added[0]),)) if greeting else ()
         self._change(nodes=(*self.plan.nodes, *added), made=last + count)
@@ -272,7 +316,9 @@ class Testbed:
 
     def inside(self, node: Node, command: Sequence[str], *, terminal: bool = False) -> list[str]:
         """Return the command line that runs a command in a node, with its vacnet, factory and engine."""
-        environment = ["--unset=DOCKER_HOST", f"VACNET_SOCKET={node.socket}", f"PATH={sys.prefix}/bin:{PATH}"]
+        environment = ["--unset=DOCKER_HOST", f"VACNET_SOCKET={node.socket}", f"PATH={self.path}"]
+        if terminal:  # Docker would claim a terminal of eight colours, and no language
+            environment += [f"TERM={os.environ.get('TERM', 'xterm')}", "LANG=C.UTF-8"]
         return self.runner.inside(node, ["env", *environment, *command], terminal=terminal)
 
     def run(self, node: Node, command: Sequence[str]) -> str:
@@ -286,15 +332,14 @@ class Testbed:
             inside, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", check=False
         )
         if done.returncode:
-            raise TestbedError(f"{node.name}: {' '.join(command)}: {(done.stderr or done.stdout).strip()}")
+            raise TestbedError(f"{node.name}: {' '.join(command)}: {(done.stdout + done.stderr).strip()}")
         return done.stdout
 
     def fault(self, **faults: object) -> None:
         """Change what is wrong with the network (`Faults`), on every node that runs."""
         self._change(faults=msgspec.structs.replace(self.plan.faults, **faults))
-        for node in self.nodes:
-            if self.state(node) == RUNNING:
-                network.apply(self.plan, self.runner, node)
+        for node in self.running:
+            network.apply(self.plan, self.runner, node)
 
     def partition(self, sides: Sequence[Iterable[Node]]) -> None:
         """Cut the network into sides; a node of no side keeps all its connections."""
@@ -314,7 +359,7 @@ class Testbed:
         Raises:
             TestbedError: they do not.
         """
-        running = [node for node in self.nodes if self.state(node) == RUNNING]
+        running = self.running
         try:
             return until(
                 lambda: all(node.live() == len(running) for node in running), seconds, "all see each other"
@@ -362,16 +407,20 @@ class Testbed:
         for folder in (node.directory, node.run, node.logs, node.disk):
             folder.mkdir()
             folder.chmod(0o711)
+        self._write_settings(node, peers)
+        write_config(self._init_config(node))
+
+    def _write_settings(self, node: Node, peers: Sequence[Node]) -> None:
         key = (self.directory / KEY).read_bytes()
         settings.write(node, key=key, peers=peers, processors=self.plan.processors)
         shutil.copytree(self.directory / CONFIG, node.config, dirs_exist_ok=True)
+
+    def _init_config(self, node: Node) -> InitConfig:
         config = InitConfig(directory=str(node.directory), host_name=node.factory)
-        if self.plan.way == "spaces":
-            cgroup = f"/{NamespaceRunner(self.plan).cgroup}/{node.name}"
-            config = msgspec.structs.replace(
-                config, cgroup=cgroup, address=node.address, disk_mib=node.disk_mib
-            )
-        write_config(config)
+        if self.plan.way != "spaces":
+            return msgspec.structs.replace(config, gateway=f"{self.plan.subnet}.1")
+        cgroup = f"/{NamespaceRunner(self.plan).cgroup}/{node.name}"
+        return msgspec.structs.replace(config, cgroup=cgroup, address=node.address, disk_mib=node.disk_mib)
 
 
 def _ready_pid(node: Node) -> int:

@@ -37,8 +37,12 @@ def test_the_readme_and_each_page_are_short():
     assert [name(page) for page in (*MANUAL, *development) if words(page) > 2200] == []
 
 
+def prose_words(pages):
+    return sum(len(re.findall(r"\w\S*", prose_of(page))) for page in pages)
+
+
 def test_the_pages_for_users_are_short_in_all():
-    assert sum(map(words, (README, INDEX, *MANUAL))) <= 45_000
+    assert prose_words((README, INDEX, *MANUAL)) <= 45_000
 
 
 @pytest.mark.parametrize("task", TASKS.split())

@@ -22,8 +22,7 @@ from tools.engine import probe_docker
 from tools.space.space import CHECKOUT
 from tools.testbed import Testbed, TestbedError, down
 from tools.testbed.__main__ import main
-from tools.testbed.node import NodePlan, Plan
-from tools.testbed.testbed import directory_of
+from tools.testbed.node import NodePlan, Plan, directory_of
 from tools.waiting import until
 
 pytestmark = [pytest.mark.engine("docker")]
@@ -38,7 +37,7 @@ KERNEL_SECONDS = 10.0
 """What is killed is gone when the kernel has ended it; on a busy host that takes its time."""
 
 
-def _left_at_last(bears: Marks) -> list[str]:
+def left_at_last(bears: Marks) -> list[str]:
     with suppress(TimeoutError):
         until(lambda: not left(bears), KERNEL_SECONDS, "nothing is left")
     return left(bears)
@@ -130,7 +129,7 @@ def test_down_leaves_nothing(name: str, do: Do, way: str) -> None:
         found = {word.split()[0] for word in left(bears)}
         assert found >= {*FOUND[way], "process", "directory"}, "can be found"
         assert "nothing is left" in do("down")
-        assert _left_at_last(bears) == []
+        assert left_at_last(bears) == []
 
 
 @pytest.mark.slow
@@ -144,7 +143,7 @@ def test_down_ends_a_testbed_whose_up_was_killed(name: str, way: str) -> None:
     with marks_of(name) as bears:
         assert left(bears)
         down(name)
-        assert _left_at_last(bears) == []
+        assert left_at_last(bears) == []
 
 
 @pytest.mark.parametrize(
@@ -155,6 +154,29 @@ def test_a_command_that_cannot_be_done_exits_1_and_says_why(
 ) -> None:
     assert main(["--name", "never-made", *words]) == 1
     assert told in capfd.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("words", "told"),
+    [
+        ("--from .. --way least", "has no conf.d"),
+        ("--from . --way spaces", "needs containers"),
+        ("--from . --reach redis.example.org", "is not HOST:PORT"),
+        ("--from . --reach redis:6379=localhost:99999", "is not HOST:PORT"),
+        ("--from . --reach [::1]:6379", "no IPv6"),
+        ("--from . --compose never-made", "no Compose project"),
+        ("--from . --mount missing:/data", "missing does not exist"),
+        ("--from . --mount conf.d:data", "PATH:/INSIDE"),
+        ("--from . --memory plenty", "is not a size"),
+        ("--reach localhost:6379", "needs --from"),
+    ],
+)
+def test_up_refuses_a_wrong_option_before_it_makes_anything(name, words, told, tmp_path, monkeypatch, capfd):
+    (tmp_path / "conf.d").mkdir()
+    monkeypatch.chdir(tmp_path)
+    assert main(["--name", name, "up", "1", *words.split()]) == 1
+    assert told in capfd.readouterr().err
+    assert not directory_of(name).exists()
 
 
 def test_an_engine_that_does_not_answer_has_ended_no_node(

@@ -1,67 +1,78 @@
-"""The commands of docs/development/testbed.md do what the page says, one after the other, on real nodes."""
-
-from __future__ import annotations
+"""The commands of testbed.md do what the page says, with a real Celery image and a broken version of it."""
 
 import re
-import secrets
-import subprocess
-from collections.abc import Iterator
+from functools import partial
 
 import pytest
+from docker import APIClient
 
-from tests.integration.pages.blocks import Block, blocks_of
-from tests.integration.testbed.stage import PATIENCE_SECONDS
-from tools.space.space import CHECKOUT
-from tools.testbed import Testbed, down
-from tools.waiting import until
+from tests.engines.workers import WORKERS
+from tests.integration.pages.blocks import ROOT, blocks_of
+from tests.integration.queues import celery_image
+from tests.integration.queues.conftest import own_network, site
+from tests.integration.testbed.computer import Computer
 
-pytestmark = [pytest.mark.engine("docker")]
+__all__ = ["own_network", "site"]
 
-COMMAND = "-m tools.testbed"
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(1800),
+    *map(pytest.mark.engine, ("docker", "site-testbed", "redis", "workers")),
+]
 
+TASKS = """\
+import os
+import time
 
-@pytest.fixture
-def name() -> Iterator[str]:
-    made = f"page-{secrets.token_hex(3)}"
-    yield made
-    down(made)
+from celery import Celery
 
-
-@pytest.mark.slow  # a testbed of its own, and a space that is waited for again and again
-def test_vacnet_is_tried_on_five_hypervisors_as_the_page_says(name: str) -> None:
-    told = [_do(block, name) for block in blocks_of(CHECKOUT / "docs" / "development" / "testbed.md")]
-    assert len(told) == 10
-    whole = "".join(told)
-    assert "5 nodes see each other" in whole
-    assert re.search(r"node3 .* ended", whole)
-    assert f"nothing is left of the testbed {name}" in whole
+app = Celery(broker=os.environ["BROKER_URL"])
+app.conf.worker_disable_prefetch = True
 
 
-def _do(block: Block, name: str) -> str:
-    """Run a block, again until it prints what is expected; the testbed has a name of its own."""
-    printed = [_run(block.text, name)]
-    if block.until:
-        until(
-            lambda: re.search(block.until, _again(printed, block.text, name), re.DOTALL) is not None,
-            PATIENCE_SECONDS,
-            f"{block.until!r} is printed; last: {printed[-1]}",
-        )
-    return printed[-1]
+@app.task
+def order():
+    time.sleep(2)
+    assert os.environ["VERSION"] == "1.4"
+"""
+JOBS = "import tasks; [tasks.order.delay() for _ in range(1500)]"
+SUBMIT = f"BROKER_URL=redis://localhost {WORKERS}/bin/python -c '{JOBS}'"
 
 
-def _again(printed: list[str], text: str, name: str) -> str:
-    printed.append(_run(text, name))
-    return printed[-1]
+def build_images(computer):
+    computer.write("tasks.py", TASKS)
+    files = celery_image.files(more=[("app/tasks.py", computer.home / "tasks.py")])
+    changes = [
+        f"ENV PATH={WORKERS}/bin:/bin",
+        "WORKDIR /app",
+        "CMD celery -A tasks worker -E --concurrency 1",
+    ]
+    with APIClient(computer.engine, timeout=300) as api:
+        for version in ("1.4", "1.5"):
+            api.import_image_from_data(files, "shop", version, changes=[*changes, f"ENV VERSION={version}"])
 
 
-def _run(text: str, name: str) -> str:
-    script = text.replace(COMMAND, f"{COMMAND} --name {name}")
-    done = subprocess.run(
-        ["sh", "-eu"], input=script, cwd=CHECKOUT, capture_output=True, text=True, timeout=300, check=False
-    )
-    assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}\n{_last_words(name)}"
-    return done.stdout
-
-
-def _last_words(name: str) -> str:
-    return "\n".join(f"{node.name} {node.last_words()}" for node in Testbed.find(name).nodes)
+def test_a_celery_image_survives_a_broken_version_and_faults_on_five_nodes(site, monkeypatch):
+    computer = Computer(site, monkeypatch)
+    build_images(computer)
+    site.serve("redis-server", "--bind", "127.0.0.1", "--save", "", port=6379)
+    said = {}
+    for block in blocks_of(ROOT / "docs/operating" / "testbed.md"):
+        if block.file:  # twenty workers would overload two cores
+            computer.write(block.file, f"{block.text}max_machines_running = 4\n")
+        elif block.until:
+            computer.until(block.text, partial(re.search, block.until, flags=re.DOTALL))
+        else:
+            if "testbed push" in block.text:
+                computer.do(SUBMIT)
+            if "testbed down" in block.text:
+                computer.until("testbed status", lambda status: status.count("sees 6 of 6 live") == 6)
+                images = computer.do("testbed exec 6 grep root_image /etc/vacnet/conf.d/shop.toml")
+            said[block.section] = computer.do(block.text)
+    assert "AssertionError" in said["Deploy a version"]
+    assert said["Deploy a version"].endswith("rolled back\n")
+    assert "shop:1.4" in images
+    assert sorted(computer.do("docker images --format {{.Repository}}:{{.Tag}}").split()) == [
+        "shop:1.4",
+        "shop:1.5",
+    ]

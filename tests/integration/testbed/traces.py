@@ -24,7 +24,7 @@ from tools.engine import CGROUPS, UNIX, USUAL_DOCKER
 from tools.testbed import Testbed
 from tools.testbed.containers import LABEL, docker
 from tools.testbed.namespaces import MARK
-from tools.testbed.testbed import directory_of
+from tools.testbed.node import directory_of
 
 KINDS = ("net", "mnt", "pid", "uts", "ipc")
 

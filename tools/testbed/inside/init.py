@@ -15,6 +15,7 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from types import FrameType
 
@@ -23,10 +24,14 @@ from docker import APIClient
 
 from tools.engine import CGROUPS, TINY_IMAGE, USUAL_DOCKER, import_tiny_image, probe_docker
 from tools.space.space import CHECKOUT, COMMAND
+from tools.testbed.inside import host
+from tools.testbed.inside.host import HostConfig
 from tools.testbed.network import CARD
 from tools.waiting import until
 
 FILE = "node.json"
+BOOTED = "booted"
+"""A file below `run`: the engine works, and all services have been started."""
 CARD_SECONDS = 30.0
 ENGINE_SECONDS = 60.0
 RESTART_SECONDS = 1.0
@@ -48,6 +53,10 @@ class InitConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Size of a disk in memory, where no engine mounted it (name spaces)."""
     environment: Mapping[str, str] = msgspec.field(default_factory=dict)
     """Further variables of its factory."""
+    gateway: str = ""
+    """The address that this computer has on the nodes' network (containers)."""
+    host: HostConfig | None = None
+    """For a node that runs the user's settings."""
 
 
 def read_config(directory: Path) -> InitConfig:
@@ -71,10 +80,19 @@ def prepare(config: InitConfig) -> None:
         _set_up_namespaces(config)
     else:
         _make_cgroups_writable()
+        _close_way_out(config.gateway)
     for folder in ("disk/docker", "disk/vacnet"):
         (directory / folder).mkdir(parents=True, exist_ok=True)
     # Machines that run as another user have to pass through, but need not list.
     (directory / "disk/vacnet").chmod(0o711)
+    if config.host:
+        host.prepare(config.host, directory)
+
+
+def _close_way_out(gateway: str) -> None:
+    """Docker forwards nothing from an internal network, but lets it reach this computer's own ports."""
+    _run("ip", "route", "flush", "exact", "0.0.0.0/0")
+    _run("ip", "route", "add", "unreachable", gateway)
 
 
 def _set_up_namespaces(config: InitConfig) -> None:
@@ -131,7 +149,7 @@ class Init:
             path.unlink(missing_ok=True)
         places = [f"--data-root={self._directory}/disk/docker", "--bip=10.200.0.1/24"]
         group = [f"--cgroup-parent={self._config.cgroup}"] if self._config.cgroup else []
-        self._start("engine", ["dockerd", *places, *group, "--oom-score-adjust=0"], {})
+        self._start("engine", ["dockerd", *places, *group], {})
 
     def check_engine(self) -> None:
         """Wait until the engine answers, give it the machines' image, and have it run a container."""
@@ -144,7 +162,12 @@ class Init:
             raise OSError("the engine runs no container")
         api.remove_container(container)
         api.close()
-        (self._directory / "run" / "engine-works").touch()
+
+    def start_host_services(self) -> None:
+        """Start what a node of the user's site has besides."""
+        for name, command in host.services(self._config.host) if self._config.host else ():
+            self._services[name] = partial(self._start, name, command, {})
+            self._services[name]()
 
     def start_factory(self) -> None:
         """Start the factory, of the release that is chosen, else of this checkout.
@@ -156,7 +179,10 @@ class Init:
         is_program = Path(release).is_file()
         command = (release, "run", "--config") if is_program else COMMAND
         environment = {**({} if is_program else {"PYTHONPATH": release}), **self._config.environment}
-        self._start("factory", [*command, f"{self._directory}/config"], environment)
+        if self._config.host:
+            self._start("factory", [*host.WHEN_STARTED, *command, host.CONFIG], environment)
+        else:
+            self._start("factory", [*command, f"{self._directory}/config"], environment)
 
     def _start(self, name: str, command: Sequence[str], environment: Mapping[str, str]) -> None:
         with (self._directory / "log" / name).open("ab") as log:
@@ -213,9 +239,11 @@ def main(arguments: Sequence[str]) -> None:
     socket.sethostname(config.host_name)
     prepare(config)
     init = Init(config)
+    init.start_host_services()
     init.start_engine()
     init.check_engine()
     init.start_factory()
+    Path(config.directory, "run", BOOTED).touch()
     init.serve()
 
 
