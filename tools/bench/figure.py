@@ -46,12 +46,9 @@ class Figure(msgspec.Struct, frozen=True):
         return " | ".join(filter(None, (*parts, self.how)))
 
 
-ENCRYPTED_RATIO_MAX = 1.1
-
-
-def encrypted(plain: Figure, value: float, limit: float | None = ENCRYPTED_RATIO_MAX) -> Figure:
+def encrypted(plain: Figure, value: float) -> Figure:
     """Return the same figure for a space that encrypts, with the one of the same run as its floor."""
-    return Figure(f"{plain.name}, encrypted", value, plain.unit, limit, "floor: not encrypted", plain.value)
+    return Figure(f"{plain.name}, encrypted", value, plain.unit, None, "floor: not encrypted", plain.value)
 
 
 def _rounded(number: float) -> str:

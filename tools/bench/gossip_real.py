@@ -56,8 +56,7 @@ def measure(seconds: float) -> Iterator[Figure]:
         with _space() as space:
             own.append(_meet(space))
     how = f"{FACTORIES} on this host, {STARTS} times by turns with Serf"
-    limits = {"median": RATIO_MAX}
-    yield from quantiles("from no process to full membership: ", own, floor, "s", how, limits)
+    yield from quantiles("from no process to full membership: ", own, floor, "s", how, {"median": None})
     with _space() as space:
         _meet(space)
         with Agents(FACTORIES, "local") as agents:

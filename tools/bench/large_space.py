@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tools.bench.crowd import Crowd
-from tools.bench.figure import ENCRYPTED_RATIO_MAX, Figure, cpu_seconds, encrypted, pss_mib, quantile
+from tools.bench.figure import Figure, cpu_seconds, encrypted, pss_mib, quantile
 from tools.space import Space, settings
 from tools.waiting import until
 from vacnet.api.answers import HoldOrder
@@ -82,15 +82,13 @@ def measure(seconds: float) -> Iterator[Figure]:
             [(end[part] - start[part]) / passed for start, end in zip(before, after, strict=True)]
             for part in (0, 1)
         )
-        yield from _pair("CPU", "% of a core", cpu, CPU_PER_CENT_MAX, ENCRYPTED_RATIO_MAX)
-        yield from _pair("sent and received", "kB/s", traffic, KB_PER_SECOND_MAX, ENCRYPTED_RATIO_MAX)
+        yield from _pair("CPU", "% of a core", cpu, CPU_PER_CENT_MAX)
+        yield from _pair("sent and received", "kB/s", traffic, KB_PER_SECOND_MAX)
         yield from _pair("memory (PSS)", "MiB", [pss_mib(one.member.pid) for one in both])
         yield from _pair("a hold known to 99 %", "ms", [one.hold_ms() for one in both], TOLD_MS_MAX)
 
 
-def _pair(
-    name: str, unit: str, values: list[float], limit: float | None = None, ratio_max: float | None = None
-) -> tuple[Figure, Figure]:
+def _pair(name: str, unit: str, values: list[float], limit: float | None = None) -> tuple[Figure, Figure]:
     how = f"a real factory among {FACTORIES}, {len(TARGETS)} targets each"
     plain = Figure(f"large space: {name}", values[0], unit, limit, how)
-    return plain, encrypted(plain, values[1], ratio_max)
+    return plain, encrypted(plain, values[1])

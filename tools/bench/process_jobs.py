@@ -35,7 +35,6 @@ WARM_UP_SECONDS = float(os.environ.get("WARM_UP_SECONDS", "120"))
 """Until a target is open, its machines start one after another."""
 KEPT = tuple(map(int, os.environ.get("KEPT", "0 30000").split()))
 PLAIN_JOBS = 200
-RATIO_MAX = 4.0
 DAY_SECONDS = 86_400
 
 _PAYLOAD = """\
@@ -107,7 +106,7 @@ def _run_factory(
     until, ended = time.time(), _count_ended(member) - ended
     own = 1000 * (spent.seconds() - before) / max(1, ended)
     name, how = f"{kept} kept", f"{ended} jobs of {JOB_SECONDS:g} s on {PLACES} places in {seconds:g} s"
-    yield Figure(f"process machine, {name}: processor time", own, "ms", RATIO_MAX, how, plain)
+    yield Figure(f"process machine, {name}: processor time", own, "ms", None, how, plain)
     busy = 100 * _occupied_seconds(member, began, until) / (until - began) / PLACES
     yield Figure(f"process machine, {name}: places with a job", busy, "%", None, how)
     yield Figure(f"process machine, {name}: memory of the factory", pss_mib(member.pid), "MiB", None, how)

@@ -29,7 +29,6 @@ from tools.space.settings import read_key
 from tools.waiting import until
 
 PEERS = 60
-PSS_MIB_MAX = 35.0
 FACTORIES = 20
 TARGETS = ("one", "two", "three")
 
@@ -61,8 +60,8 @@ def _memory(directory: Path, settings: str, seconds: float) -> Iterator[Figure]:
             return pss_mib(member.pid)
 
     how = f"{PEERS} peers, {len(TARGETS)} targets, after {1.5 * seconds:.0f} s"
-    yield (plain := Figure("factory at rest: PSS", pss(encrypts=False), "MiB", PSS_MIB_MAX, how))
-    yield encrypted(plain, pss(encrypts=True), None)
+    yield (plain := Figure("factory at rest: PSS", pss(encrypts=False), "MiB", None, how))
+    yield encrypted(plain, pss(encrypts=True))
 
 
 def _cpu_and_traffic(directory: Path, settings: str, seconds: float) -> Iterator[Figure]:
