@@ -132,9 +132,9 @@ groups:
             workers on {{ $labels.instance }} stay stuck or unhealthy, or do not leave when asked
           runbook: >-
             `vacnet health` on {{ $labels.instance }} says what is wrong, and what to do. `vacnet machines`
-            shows what each worker does. If workers are stuck or fail worker_health_command, vacnet replaces
+            shows what each worker does. If workers are stuck, silent or fail worker_health_command, vacnet replaces
             them by itself, so the cause is probably one that new workers have too, such as a database that is
-            down. It does not replace workers that are blocked or silent, or fail their image's HEALTHCHECK.
+            down. It does not replace workers that are blocked, or fail their image's HEALTHCHECK.
       - alert: VacnetJobsFail
         expr: vacnet_problems{about="jobs"} > 0
         for: 5m
