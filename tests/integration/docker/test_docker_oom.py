@@ -67,3 +67,9 @@ async def test_an_end_that_is_reported_before_its_reason_waits_for_it_and_not_fo
     assert late.waited
     assert (seen.exit_code, seen.out_of_memory, seen.lost) == (137, not never, "")
     assert seen.memory_limit_bytes == 32 * MIB
+
+
+async def test_a_driver_that_begins_after_the_end_learns_its_reason_from_past_events(site):
+    ended = await site.run(site.spec(HOG, memory_bytes=32 * MIB))
+    restarted = Late(site.driver(), never=True).driver
+    assert (await restarted.list_machines())[ended.machine_id].out_of_memory

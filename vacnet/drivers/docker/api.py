@@ -13,6 +13,7 @@ Source: Docker Engine API 1.41, "Attach to a container: Stream format" for the f
 
 from __future__ import annotations
 
+import json
 import os
 import socket
 import struct
@@ -214,6 +215,13 @@ class Api(docker.api.APIClient):
         # The stream's own `close` does not close the response that it reads from.
         with stream._response:  # type: ignore[attr-defined] # noqa: SLF001 (not in the stubs)
             yield stream
+
+    def past_events(self, filters: Json, since: float, until: float) -> list[Json]:
+        """Return the events that the engine still remembers; Docker keeps its last 256."""
+        parameters = {"filters": json.dumps(filters), "since": f"{since:.3f}", "until": f"{until:.3f}"}
+        answer = self._get(self._url("/events"), params=parameters)  # type: ignore[attr-defined] # stubs
+        self._raise_for_status(answer)  # type: ignore[attr-defined] # stubs
+        return [json.loads(line) for line in answer.content.splitlines() if line]
 
     def pull_lines(self, image: str, credentials: Json) -> Iterator[Json]:
         """Pull an image, and yield the engine's progress messages."""

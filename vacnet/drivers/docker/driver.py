@@ -135,6 +135,7 @@ class DockerDriver(EngineDriver[Container]):
         """Containers to which we have sent a signal."""
         self._throttle = Throttle()
         self._described = False
+        self._began_wall = time.time()
 
     @property
     def images(self) -> DriverImages:
@@ -315,6 +316,7 @@ class DockerDriver(EngineDriver[Container]):
             if container.disk_bytes and failed_by_itself(container) and not observed.disk_checked:
                 observed.over_disk |= await self._is_disk_full(container)
                 observed.disk_checked = True
+            await self._recall_oom(container, observed)
             hide_end = self._awaits_oom(container, observed)
             statuses[container.machine_id] = (describe_as_running if hide_end else describe)(
                 container, observed
@@ -339,6 +341,20 @@ class DockerDriver(EngineDriver[Container]):
                 request = partial(self._monitor.disk_used, container=container)
                 return await self._client.ask(request, DISK_CHECK_SECONDS) >= container.disk_bytes
         return await asyncio.to_thread(self._monitor.disk_visible, container) >= container.disk_bytes
+
+    async def _recall_oom(self, container: Container, observed: Observations) -> None:
+        """Ask whether a container ran out of memory before this driver followed the engine's events."""
+        ended = container.ended_wall
+        if observed.oom_recalled or ended is None or ended > self._began_wall:
+            return
+        observed.oom_recalled = True
+        if is_unexplained_kill(container, observed):
+            filters = {"container": [container.id], "event": ["oom"]}
+            with suppress(UnavailableError, RefusalError):  # the end is then reported without this reason
+                if await self._client.ask(
+                    lambda api: api.past_events(filters, ended - OOM_SECONDS, time.time())
+                ):
+                    observed.oom_event = True
 
     def _awaits_oom(self, container: Container, observed: Observations) -> bool:
         """Return True while the engine may still report that a killed container ran out of memory."""

@@ -68,6 +68,8 @@ class Observations(ContainerEvidence, kw_only=True):
     """True if its disk was measured after it failed."""
     oom_awaited: bool | None = None
     """True while the engine may still report an OOM kill; None if we have not started to wait for that."""
+    oom_recalled: bool = False
+    """True if it ended before the driver began, and the engine's past events have been considered."""
 
 
 class Monitor:
