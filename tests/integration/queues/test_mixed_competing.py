@@ -80,7 +80,7 @@ class MixedSite:
         return self.gib_by_target().total() == HOST_GIB * len(self.hosts())
 
     def asked_to_leave(self):
-        return {one.id for one in self.machines() if one.leave_reason or one.outcome}
+        return {(one.factory, one.id) for one in self.machines() if one.leave_reason or one.outcome}
 
     def wait(self, condition, what):
         until(condition, PATIENCE_SECONDS, what, poll_seconds=0.25)
