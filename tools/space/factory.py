@@ -7,6 +7,7 @@ from pathlib import Path
 
 from vacnet.api.answers import SpaceState
 from vacnet.api.client import Client, ClientError
+from vacnet.quantities import plural
 
 
 @dataclass
@@ -56,4 +57,4 @@ class Factory:
             return "factory does not answer"
         live = sum(one.state == "live" for one in space.factories)
         machines = sum(one.machines_running for one in space.factories if one.itself)
-        return f"sees {live} of {count} live, {machines} machines, vacnet {space.version}"
+        return f"sees {live} of {count} live, {plural(machines, 'machine')}, vacnet {space.version}"

@@ -19,11 +19,11 @@ from tools.testbed.site.files import ALERTS, check_source
 from tools.testbed.site.servers import find_servers
 from tools.testbed.site.site import Site, up_site
 from tools.testbed.testbed import Testbed, down, up
-from vacnet.config.mounts import parse_mount
 from vacnet.config.options import SECTIONS
 from vacnet.exits import Exit
 
 NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,30}")
+MOUNT = re.compile(r"(?P<source>[^:]+)(?::(?P<inside>/[^:]*))?(?::(?P<mode>ro|rw))?")
 LOGS = ("node", "engine", "factory")
 PERCENT_MAX = 100.0
 FOR_SITES = ("push", "load", "alerts")
@@ -36,6 +36,7 @@ def main(arguments: Sequence[str]) -> int:
     if more and options.command not in {"space", "push"}:
         parser.error(f"{options.command} does not know {' '.join(more)}")
     options.more = more
+    os.umask(0o022)  # services and workers in the nodes are not root
     try:
         if options.command in {"up", "down"}:
             return options.run(options) or 0
@@ -46,8 +47,8 @@ def main(arguments: Sequence[str]) -> int:
     except (TestbedError, TimeoutError) as error:
         sys.stderr.write(f"testbed: {error}\n")
         return 1
-    except PermissionError as error:
-        sys.stderr.write(f"testbed: no permission for {error.filename}; use sudo\n")
+    except OSError as error:
+        sys.stderr.write(f"testbed: {error}{'; use sudo' if os.geteuid() else ''}\n")
         return 1
     except KeyboardInterrupt:
         return Exit.INTERRUPTED
@@ -151,14 +152,19 @@ def _name(text: str) -> str:
     return text
 
 
+def _need_root() -> None:
+    if os.geteuid() != 0:
+        raise TestbedError("only root can start and remove nodes: use sudo")
+
+
 def _up(options: Namespace) -> None:
     began = time.monotonic()
-    if os.geteuid() != 0:
-        raise TestbedError("nodes need root: use sudo")
+    _need_root()
     ways = (options.way,) if options.way else tuple(WAYS)
     testbed = _up_site(options, ways) if options.directory else _up_example(options, ways)
     way, seconds = WAYS[testbed.plan.way], time.monotonic() - began
-    print(f"{options.count} nodes see each other after {seconds:.1f} s; they are {way.words}")
+    subject = "1 node runs" if options.count == 1 else f"{options.count} nodes see each other"
+    print(f"{subject} after {seconds:.1f} s; nodes are {way.words}")
     if way.flags:
         print(f"  {' '.join(way.flags)}")
 
@@ -195,19 +201,19 @@ def _size(text: str) -> str:
 
 def _mount(text: str) -> str:
     """Return a mount for `docker run`, which would make a source that is missing, or take it for a volume."""
-    mount = parse_mount(text)
-    source = Path(mount.source).expanduser().absolute()
-    inside = str(source) if mount.inside == mount.source else mount.inside
+    found = MOUNT.fullmatch(text)
+    if not found:
+        raise TestbedError(f"--mount {text}: write PATH, PATH:/INSIDE or PATH:/INSIDE:ro")
+    source = Path(found["source"]).expanduser().absolute()
     if not source.exists():
         raise TestbedError(f"--mount {text}: {source} does not exist")
-    if not inside.startswith("/"):
-        raise TestbedError(f"--mount {text}: write PATH, PATH:/INSIDE or PATH:/INSIDE:ro")
-    return f"{source}:{inside}{':ro' if mount.read_only else ''}"
+    return f"{source}:{found['inside'] or source}:{found['mode'] or 'rw'}"
 
 
 def _down(options: Namespace) -> None:
+    _need_root()
     down(options.name, keep_image=options.keep_image)
-    print(f"nothing is left of the testbed {options.name}{' but the image' if options.keep_image else ''}")
+    print(f"nothing is left of {options.name!r}{' but the image' if options.keep_image else ''}")
 
 
 def _push(site: Site, options: Namespace) -> int:

@@ -213,11 +213,11 @@ def image(name: str = "", *, source: str = "", for_site: bool = False) -> tuple[
     return _skeleton(), True
 
 
-def remove_image(tag: str) -> None:
-    """Remove an image that was made here, unless another testbed uses it."""
-    if tag.startswith(f"{IMAGE}:"):
-        with suppress(TestbedError):
-            docker("image", "rm", tag)
+def remove_images() -> None:
+    """Remove the images that were made here, except those that another testbed uses."""
+    with suppress(TestbedError):
+        if tags := docker("images", "--format={{.Repository}}:{{.Tag}}", IMAGE).split():
+            docker("image", "rm", *tags)
 
 
 def _missing(needed: Sequence[str]) -> list[str]:
@@ -256,13 +256,11 @@ def _debian() -> str:
 
 def _bootstrap(release: str, root: Path) -> None:
     """Unpack the packages, and show every twentieth line of how far that is."""
-    command = [
-        "debootstrap",
-        "--variant=minbase",
-        f"--include={PACKAGES.replace(' ', ',')}",
-        release,
-        str(root),
-    ]
+    is_ubuntu = platform.freedesktop_os_release()["ID"] == "ubuntu"
+    has_own_client = not is_ubuntu and release != "bookworm"  # Debian 13 moved `docker` to another package
+    packages = [*PACKAGES.split(), *(["docker-cli"] if has_own_client else [])]
+    options = [f"--include={','.join(packages)}", f"--components={'main,universe' if is_ubuntu else 'main'}"]
+    command = ["debootstrap", "--variant=minbase", *options, release, str(root)]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, encoding="utf-8"
     ) as bootstrap:

@@ -18,7 +18,7 @@ NUMBER_MAX = 254 - ADDRESSES_FROM
 
 def directory_of(name: str) -> Path:
     """Return where a testbed keeps everything; short, for paths of sockets, and the same for every user."""
-    return Path("/var/tmp") / f"vacnet-testbed-{name}"  # noqa: S108 (named, root's, and 0711)
+    return Path("/var/tmp") / f"vacnet-testbed-{name}"  # noqa: S108 (named, and root's)
 
 
 def shared_of(name: str) -> Path:

@@ -20,7 +20,7 @@ import msgspec
 from tools.space.settings import write_file
 from tools.space.space import CHECKOUT
 from tools.testbed import network, settings
-from tools.testbed.containers import PATH, ContainerRunner, image, remove_image
+from tools.testbed.containers import PATH, ContainerRunner, image, remove_images
 from tools.testbed.inside.init import InitConfig, write_config
 from tools.testbed.namespaces import NamespaceRunner
 from tools.testbed.node import (
@@ -99,7 +99,9 @@ def start_somehow(
     """
     directory = directory_of(plan.name)
     if directory.exists():
-        raise TestbedError(f"there is a testbed {plan.name}: end it with `down`, or take another --name")
+        raise TestbedError(
+            f"there is a testbed named {plan.name!r}: end it with `down`, or take another --name"
+        )
     problems: dict[str, str] = {}
     for way in ways:
         testbed = kind(directory, msgspec.structs.replace(plan, way=way))
@@ -111,7 +113,7 @@ def start_somehow(
                 sys.stderr.write(f"testbed: not as {WAYS[way].words}: {error}\n")
             problems[way] = str(error)
             down(plan.name, keep_image=way != ways[-1])
-        except KeyboardInterrupt:
+        except BaseException:
             down(plan.name)
             raise
     raise TestbedError(f"no way to run nodes works here; tried: {', '.join(ways)}")
@@ -135,8 +137,9 @@ def down(name: str, *, keep_image: bool = False) -> None:
         if plan.way not in {"", "spaces"}:
             raise
     if not keep_image:
-        remove_image(plan.image)
-    shutil.rmtree(directory_of(name), ignore_errors=True)
+        remove_images()
+    with suppress(FileNotFoundError):
+        shutil.rmtree(directory_of(name))
 
 
 class Testbed:
@@ -161,7 +164,7 @@ class Testbed:
         try:
             plan = msgspec.json.decode((directory_of(name) / PLAN).read_bytes(), type=Plan)
         except FileNotFoundError as error:
-            raise TestbedError(f"there is no testbed {name}: start one with `up`") from error
+            raise TestbedError(f"there is no testbed named {name!r}: start one with `up`") from error
         return cls(directory_of(name), plan)
 
     def prepare(self, image_name: str, source: str, files: Mapping[str, str]) -> None:
@@ -169,7 +172,7 @@ class Testbed:
         for package in ("vacnet", "tools"):  # nodes cannot write here, and would compile at every command
             compileall.compile_dir(CHECKOUT / package, quiet=2, workers=0)
         self.directory.mkdir()
-        self.directory.chmod(0o711)
+        self.directory.chmod(0o700 if self.plan.site else 0o711)  # a site's files have secrets
         (self.directory / KEY).touch(mode=0o600)
         (self.directory / KEY).write_bytes(secrets.token_bytes(32))
         (self.directory / CONFIG).mkdir()

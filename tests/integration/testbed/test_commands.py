@@ -167,6 +167,7 @@ def test_a_command_that_cannot_be_done_exits_1_and_says_why(
         ("--from . --compose never-made", "no Compose project"),
         ("--from . --mount missing:/data", "missing does not exist"),
         ("--from . --mount conf.d:data", "PATH:/INSIDE"),
+        ("--from . --mount conf.d:/data:readonly", "PATH:/INSIDE:ro"),
         ("--from . --memory plenty", "is not a size"),
         ("--reach localhost:6379", "needs --from"),
     ],

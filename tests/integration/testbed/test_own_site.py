@@ -1,6 +1,9 @@
 """A testbed with the user's settings reaches only what it is told to, and cannot act on the real site."""
 
 import json
+import signal
+import stat
+import subprocess
 import sys
 
 import pytest
@@ -12,6 +15,7 @@ from tests.integration.testbed.test_commands import left_at_last
 from tests.integration.testbed.traces import marks_of
 from tools.testbed import Testbed
 from tools.testbed.node import directory_of
+from tools.waiting import until
 
 __all__ = ["own_network", "site"]
 
@@ -136,22 +140,24 @@ def test_a_pipe_on_this_computer_runs_its_local_image_and_no_other_port_is_reach
 
 def test_a_process_runs_while_the_real_sites_key_cloud_and_alerts_stay_unused(computer):
     computer.write("site/conf.d/zz-site.toml", REAL_SITE)
-    computer.write("site/conf.d/copy.toml", PROCESS)
+    computer.write("site/available/copy.toml", PROCESS)
+    (computer.home / "site/conf.d/copy.toml").symlink_to("../available/copy.toml")
     computer.write("site/conf.d/desk.local.toml", "[factory]\ndraining = true\n")
     computer.write("site/files/copy/token", "made-up-token", 0o600)
     computer.write("site/files/copy/run", "#!/bin/sh\nid -un >/srv/out/user\nexec sleep 600\n", 0o755)
     (computer.home / "out").mkdir()
     (computer.home / "out").chmod(0o777)
 
-    said = computer.do("testbed up 2 --from site --mount out:/srv/out")
+    said = computer.do("umask 077; testbed up 2 --from site --mount out:/srv/out")
     assert "real queue" in said
     assert "conf.d/desk.local.toml" in said
-    computer.until("cat out/user", lambda user: user == "shopper\n")
+    computer.until("cat out/user", lambda user: user == "shopper\n")  # a cloud's factory runs no process
     assert Testbed.find(computer.name).nodes[1].space().space == computer.name
     computer.do("testbed exec 2 vacnet alert test")
     assert f"node2.{computer.name}.example" in computer.do("testbed alerts")
     assert not (computer.home / "out/alerted").exists()
-    assert computer.run("testbed exec 1 vacnet delivery allow --yes")[0]
+    assert "systemd" in computer.do("testbed exec 1 vacnet delivery allow --yes || true")
+    assert stat.S_IMODE(directory_of(computer.name).stat().st_mode) == 0o700
 
 
 def test_targets_that_cannot_work_are_named_and_left_out_until_they_can(computer):
@@ -159,6 +165,7 @@ def test_targets_that_cannot_work_are_named_and_left_out_until_they_can(computer
     said = computer.do("testbed up 1 --from site")
     named = {line.split()[1]: line for line in said.splitlines() if "is left out" in line}
     assert named.keys() == {"training", "guest", "unbuilt", "mail"}
+    assert "on a node" not in said
     assert "GPU" in named["training"]
     assert "--reach mail.example.org:6379=" in named["mail"]
     assert target_names(computer) == set()
@@ -193,3 +200,22 @@ def test_wrong_settings_are_reported_with_the_users_file_and_line_and_nothing_is
     assert f"{computer.home}/site/conf.d/shop.toml:2" in said
     assert computer.do("docker ps --all --quiet") == ""
     assert not directory_of(computer.name).exists()
+
+
+def test_ctrl_c_during_up_leaves_nothing(computer):
+    computer.write("site/conf.d/copy.toml", PROCESS)
+    words = [
+        computer.home / "bin/testbed",
+        "up",
+        "2",
+        "--from",
+        computer.home / "site",
+        "--reach",
+        "localhost:6379",
+    ]
+    with subprocess.Popen(words, stdout=subprocess.DEVNULL) as up:
+        until((directory_of(computer.name) / "node2/log/engine").exists, 120, "the second node begins")
+        with marks_of(computer.name) as marks:
+            up.send_signal(signal.SIGINT)
+            assert up.wait() == 130
+            assert left_at_last(marks) == []

@@ -37,8 +37,8 @@ class Needs(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     is_target: bool = True
     is_from_pipe: bool = False
-    addresses: tuple[tuple[str, int], ...] = ()
-    """Of the servers that the factory asks for it."""
+    servers: tuple[tuple[tuple[str, int], ...], ...] = ()
+    """For each server that the factory asks, its addresses, of which one is enough."""
     image: str = ""
     network: str = ""
     user: str = ""
@@ -64,7 +64,7 @@ def survey(directory: Path) -> Survey:
 
 
 def _needs_of_pipe(pipe: PipeSource, settings: Settings) -> Iterator[Needs]:
-    needs = Needs(name=pipe.prefix, is_target=False, addresses=tuple(_web_address(pipe.vacuum_pipe_url)))
+    needs = Needs(name=pipe.prefix, is_target=False, servers=(tuple(_web_address(pipe.vacuum_pipe_url)),))
     try:
         parsed = read_pipe(pipe, asyncio.run(_fetch(pipe, settings)), settings)
     except ProblemError as error:
@@ -90,7 +90,7 @@ def _needs_of(target: Target, settings: Settings) -> Needs:
     engine = settings.engine_of(target.machine_model)
     return Needs(
         name=target.name,
-        addresses=(*_queue_addresses(target), *_web_address(target.user_data)),
+        servers=(tuple(_queue_addresses(target)), tuple(_web_address(target.user_data))),
         image=target.root_image.removeprefix("docker://") if engine is DOCKER else "",
         network=target.docker_network,
         user=(target.process_user or settings.process.process_user) if engine is PROCESS else "",

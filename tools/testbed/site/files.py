@@ -16,7 +16,7 @@ from tools.testbed.inside.survey import Needs
 from tools.testbed.node import Node, Plan, SitePlan, TestbedError
 from vacnet.config.text import decode_text
 from vacnet.host.settings import CONFIG_DIRECTORY, MAIN_FILE
-from vacnet.host.shared_files import FOLDERS, is_ignored, read_ownership
+from vacnet.host.shared_files import FOLDERS, is_ignored, read_ownership, walk
 
 OWN_SETTINGS = "conf.d/~testbed.local.toml"
 """Its name sorts last, so it overrides the user's files. No push copies or removes a `.local.toml`."""
@@ -62,6 +62,9 @@ socket = "unix:///var/run/docker.sock"
 
 [runtimes.openstack]
 cloud = ""
+
+[fetch]
+proxy = ""
 
 [metrics]
 listen = ""
@@ -110,31 +113,34 @@ def check_source(source: Path) -> None:
         raise TestbedError(f"{source} has no conf.d; give --from the directory that has conf.d and files")
 
 
-def copy_source(source: Path, copy: Path, node: Node) -> list[str]:
-    """Copy the user's files, with a node's own beside them. Return those that are for one real host only.
+def copy_source(source: Path, copy: Path, node: Node) -> None:
+    """Copy the user's files, with a node's own beside them.
 
     Raises:
         TestbedError: one cannot be read.
     """
     check_source(source)
-    local: list[str] = []
-
-    def left_out(directory: str, names: list[str]) -> set[str]:
-        found = sorted(name for name in names if name.endswith((".local", ".local.toml")))
-        local.extend(str(Path(directory, name).relative_to(source)) for name in found)
-        return {*found, *filter(is_ignored, names)}
-
     shutil.rmtree(copy, ignore_errors=True)
-    try:
-        for folder in FOLDERS:
-            if (source / folder).is_dir():
-                shutil.copytree(source / folder, copy / folder, symlinks=True, ignore=left_out)
-    except shutil.Error as error:
-        path, _, why = error.args[0][0]
-        raise TestbedError(f"{path} cannot be copied: {why}") from error
+    folders = [(source / folder).resolve() for folder in FOLDERS]
+    copy.mkdir()
+    for name, status in walk(source, lambda path: is_ignored(path) or is_for_one_host(path)):
+        path = source / name
+        try:
+            if stat.S_ISDIR(status.st_mode):
+                (copy / name).mkdir()
+                shutil.copymode(path, copy / name)
+            elif path.is_file() or path.is_symlink():
+                # A node does not have a file that a link leads out to.
+                leads_out = path.is_file() and not any(map(path.resolve().is_relative_to, folders))
+                shutil.copy(path, copy / name, follow_symlinks=leads_out)
+        except OSError as error:
+            raise TestbedError(f"{path} cannot be copied: {error.strerror}") from error
     for name in (MAIN_FILE, OWN_SETTINGS):
         shutil.copy(node.config / name, copy / name)
-    return local
+
+
+def is_for_one_host(path: str) -> bool:
+    return path.endswith((".local", ".local.toml"))
 
 
 def leave_out(copy: Path, targets: Sequence[Needs]) -> None:
@@ -145,7 +151,8 @@ def leave_out(copy: Path, targets: Sequence[Needs]) -> None:
         if found := names.intersection(document.get("targets", ())):
             for name in found:
                 del document["targets"][name]
-            write_file(file, tomlkit.dumps(document), stat.S_IMODE(file.stat().st_mode))
+            text = f"{tomlkit.dumps(document)}\n# The testbed has left out: {', '.join(sorted(found))}\n"
+            write_file(file, text, stat.S_IMODE(file.stat().st_mode))
     if tables := "".join(
         f'\n[targets."{one.name}"]\ntarget_share = 0\n' for one in targets if one.is_from_pipe
     ):

@@ -68,9 +68,10 @@ def _servers_of(project: str) -> Iterator[Server]:
         raise TestbedError(f"--compose {project}: no Compose project of that name runs; {remedy}")
     for container in json.loads(docker("inspect", *running)):
         networks = container["NetworkSettings"]["Networks"].values()
-        if not any(network["IPAddress"] for network in networks):
-            continue  # it shares this computer's network, whose other ports are not the project's
         name = container["Name"].removeprefix("/")
+        if not any(network["IPAddress"] for network in networks):
+            print(f"note: {name} has no network of its own, so name its ports with --reach")
+            continue
         aliases = (alias for network in networks for alias in network["Aliases"] or ())
         names = dict.fromkeys((container["Config"]["Labels"][SERVICE], *aliases))
         names.pop(container["Id"][:12], None)

@@ -46,7 +46,7 @@ def up_site(plan: Plan, count: int, *, ways: Sequence[str], image_name: str = ""
     try:
         site.push_first()
     except BaseException:
-        down(plan.name)
+        down(plan.name, keep_image=not site.plan.host_usr)  # such an image takes minutes to make
         raise
     return site
 
@@ -79,6 +79,7 @@ class Site(Testbed):
         for number, server in enumerate(self.site.servers):
             relay = relay_outside(server, host.socket_of(self.shared, number), script)
             start_marked(self.plan.name, "relay", relay)
+        print("starting the nodes", flush=True)
         nodes = self.add(count)
         for node in nodes:
             files.write_member(node, (self.directory / KEY).read_bytes(), nodes)
@@ -97,6 +98,7 @@ class Site(Testbed):
         """Push the user's settings to a new space, and say what will not work."""
         node = self.first_member()
         hindered = self._prepare_push(node)
+        print("pushing your settings", flush=True)
         self.run(node, ["vacnet", "config", "push", f"--from={self.copy}", "--yes", "--allow-unstartable"])
         report = self.run(node, ["vacnet", "config", "check", "--json"])
         for problem in msgspec.json.decode(report, type=SettingsChecked).problems:
@@ -110,7 +112,10 @@ class Site(Testbed):
         if not is_undo:
             self._prepare_push(node)
         command = ["vacnet", "config", "push", *(() if is_undo else [f"--from={self.copy}"]), *options]
-        return subprocess.run(self.inside(node, command, terminal=sys.stdin.isatty()), check=False).returncode
+        code = subprocess.run(self.inside(node, command, terminal=sys.stdin.isatty()), check=False).returncode
+        if is_undo or (code and "--undo-on-failure" in options):
+            print(f"note: a rollback does not change {self.site.source}, so correct it before your next push")
+        return code
 
     def load(self, names: Sequence[str]) -> None:
         """Copy images to the nodes: those named, or else those that the nodes' settings name.
@@ -129,7 +134,7 @@ class Site(Testbed):
     def _prepare_push(self, node: Node) -> set[str]:
         """Copy the user's files and give the nodes what those need. Return the targets that cannot work."""
         source = Path(self.site.source)
-        local = files.copy_source(source, self.copy, node)
+        files.copy_source(source, self.copy, node)
         survey = self._survey(node, self.copy)
         if survey.errors:
             raise TestbedError("\n".join(survey.errors).replace(str(self.copy), str(source)))
@@ -142,7 +147,7 @@ class Site(Testbed):
                 f"warning: {name} {'is left out' if name in left_out else 'cannot work'}: {why}", flush=True
             )
         tried = [one for one in targets if one.name not in left_out]
-        for note in notes.differences(source, local, tried):
+        for note in notes.differences(source, tried, self.site.servers):
             print(note, flush=True)
         self._remember(tried)
         self._equip(self.running)
