@@ -69,7 +69,9 @@ class Mails:
     def all(self):
         files = sorted(self._box.glob("new/*"), key=lambda file: file.stat().st_mtime)
         mails = (email.message_from_bytes(file.read_bytes(), policy=email.policy.default) for file in files)
-        return [mail.get_body().get_content() for mail in mails]
+        found = [(mail["Subject"], mail.get_body().get_content()) for mail in mails]
+        assert all(subject == body.splitlines()[0] for subject, body in found)
+        return [body for _, body in found]
 
     def about(self, kind, words):
         return [
