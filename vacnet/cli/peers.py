@@ -146,7 +146,7 @@ def add(
     ]
     if changed:
         new = "they are new hosts, set them" if added[1:] else "it is a new host, set it"
-        lines.append(f"if {new} up with `vacnet config push --package FILE`")
+        lines.append(f"if {new} up with `vacnet config push`; add --package FILE to install vacnet")
     result = PeersFileChanged(file=str(path), peer=peers[0], changed=changed, added=added)
     output.print_result(result, "\n".join(lines), options)
 

@@ -181,6 +181,7 @@ CAUSE_COLUMNS = (
     Column(key="remedy", title="what to do on the peer's host", drop=9, below=True, width=30),
 )
 LIKELY_CAUSES = (
+    ("the peer's host is down", "switch it on, or check its network"),
     ("the peer is not running", "run `systemctl status vacnet`"),
     ("a firewall blocks UDP", "run `vacnet peers check` there too, and check the firewalls on both hosts"),
     (

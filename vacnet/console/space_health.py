@@ -52,8 +52,9 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
     unpolled = {one.target for one in troubles if one.name == Topic.QUEUES}
     is_partial = any(one.waiting is None and one.name in unpolled for one in state.targets)
     jobs = f"{waiting}+ jobs" if waiting else "an unknown number of jobs"
+    is_counted = is_partial or any(one.waiting is not None for one in state.targets)  # pilots have no count
     troubled = {name for one in findings if one.status for name in one.factories}
-    reserve = f"{counts.reserve} more in reserve, " if counts.reserve else ""
+    reserve = f", {counts.reserve} more in reserve" if counts.reserve else ""
     away = sum(one.is_away for one in state.factories)
     return Assessment(
         status=findings[0].status if findings else Status.OK,
@@ -64,8 +65,8 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
         summary=(
             f"{state.space}: {live} of {plural(len(state.factories), 'host')} live, "
             + (f"{away} away, " if away else "")
-            + f"{counts.in_use} of {plural(counts.total, 'processor')} in use, "
-            f"{reserve}{jobs if is_partial else plural(waiting, 'job')} waiting"
+            + f"{counts.in_use} of {plural(counts.total, 'processor')} in use{reserve}"
+            + (f", {jobs if is_partial else plural(waiting, 'job')} waiting" if is_counted else "")
         ),
         performance=(
             f"hosts_live={live};;;0;{len(state.factories)} hosts_in_trouble={len(troubled)};;;0 "

@@ -70,16 +70,22 @@ def describe_cap(status: TargetStatus, claims: Sequence[Claim] = (), claimed: in
     machines = status.machines_running + status.machines_starting - status.demand.lost
     most = target.max_machines_running
     planned = claimed_machines(target, claims)
+    silent = ""
+    if status.machines_silent and not status.demand.lost:
+        silent = (
+            f"; unreachable hosts ran {plural(status.machines_silent, 'machine')}, which will count until "
+            "they return or you run `vacnet peers remove HOST`"
+        )
     if most and machines + planned >= most:
         has = plural(machines, "machine") + (f" and {planned} more planned" if planned else "")
-        return f"the target has {has} in the space, and max_machines_running is {most}"
+        return f"the target has {has} in the space, and max_machines_running is {most}{silent}"
     most = target.max_processors_running
     left = processors_left(status, claims)
     needed = max(target.min_processors, claimed)
     if most and left < needed:
         return (
             f"the target's machines use {plural(most - left, 'processor')} in the space and another machine "
-            f"would need {needed}, but max_processors_running is {most}"
+            f"would need {needed}, but max_processors_running is {most}{silent}"
         )
     return ""
 

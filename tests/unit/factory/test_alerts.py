@@ -50,6 +50,14 @@ def test_a_message_combines_the_faults_and_quotes_no_problem():
     wording.check([message, alert([ended], [], "vac.example.org", "wn01", NOW), trial_alert("vac", "wn01")])
 
 
+@pytest.mark.usefixtures("utc")
+def test_a_removed_host_is_not_taken_for_one_that_is_back():
+    ended = [News(Fault("silent", host="wn02"), -3600.0, -60.0)]
+    back, removed = (alert(ended, [], "vac.example.org", "wn01", NOW, gone) for gone in ((), ["wn02"]))
+    assert back.splitlines()[0] != removed.splitlines()[0]
+    wording.check(removed)
+
+
 def test_a_message_is_short_however_much_is_wrong():
     news = [News(Fault(f"kind{number % 100}", host=f"wn{number}"), 0.0) for number in range(5000)]
     assert len(alert(news, [], "vac.example.org", "wn01", NOW)) < 2000

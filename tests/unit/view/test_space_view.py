@@ -151,6 +151,13 @@ def test_an_open_target_at_its_cap_says_why_no_more_are_made():
     wording.check([seen["capped"].words, seen["free"].words])
 
 
+def test_a_cap_that_a_dead_host_fills_names_the_way_out():
+    net = space(2)
+    net.set_row("f1", _row("capped", machines_running=3, processors_running=3, proven_running=3), urgent=True)
+    net.run(5.0)
+    wording.check(_view(net.gossip("f0").table, net.now + 120, CAPPED).targets[0].words)
+
+
 def test_a_probe_that_is_claimed_is_told_with_who_starts_it():
     probing = BackoffWindow(number=1, opened_at=NOW - 60.0, length_seconds=10.0, streak=1, opener="f1")
     row = TargetRow(target="free", window=probing, claim=0, claim_at=NOW, processors_claimed=1)

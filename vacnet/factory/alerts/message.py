@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from vacnet.api.causes import some_names
 from vacnet.api.conditions import Measure, general_meaning
@@ -15,18 +15,28 @@ LINES_MAX = 10
 """Of each kind. Chat services refuse long messages."""
 
 
-def alert(news: Sequence[News], still_open: Sequence[Fault], space: str, sender: str, ahead: float) -> str:
+def alert(
+    news: Sequence[News],
+    still_open: Sequence[Fault],
+    space: str,
+    sender: str,
+    ahead: float,
+    removed: Collection[str] = (),
+) -> str:
     """Return the message; `ahead` is Unix time minus the clock of `news`."""
     began = _alike([one for one in news if one.ended_at is None])
     ended = _alike([one for one in news if one.ended_at is not None])
     earlier = _alike([News(fault, 0.0) for fault in still_open])
     first = _words(began[0]) if began else f"over: {_words(ended[0])}"
+    if not began and all(one.fault.host in removed for one in ended[0]):
+        first = f"removed from the space: {some_names(sorted(removed))}"
     more = len(began) + len(ended) - 1
     lines = [
         f"vacnet {space}: {first}" + (f" (and {more} more)" if more else ""),
         "",
         *_limited([f"Problem: {_words(group)} ({_period(group, ahead)})" for group in began]),
         *_limited([f"Over: {_words(group)} ({_period(group, ahead)})" for group in ended]),
+        *([f"Removed from the space: {some_names(sorted(removed))}"] if removed else []),
         *_limited([f"Still open: {_words(group)}" for group in earlier]),
         "",
         f"Sent by {sender}. `vacnet health --space` shows the details, and what to do.",

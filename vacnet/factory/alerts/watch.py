@@ -117,7 +117,8 @@ class Alerts:
             self._ledger = Ledger()
             return
         ledger = self._ledger
-        ledger.look(sighting_of(await space(in_words=True)), boot_seconds())
+        state = await space(in_words=True)
+        ledger.look(sighting_of(state), boot_seconds())
         if not ledger.news():
             return
         place = senders.index(self._name)
@@ -127,7 +128,7 @@ class Alerts:
             await asyncio.sleep(place * APART_SECONDS)
             reports = await self._hear(list(reports))
         if ledger.is_turn(place, boot_seconds()) and not any(one.is_sending for one in reports.values()):
-            await self._tell(ledger)
+            await self._tell(ledger, {one.name for one in state.factories})
         await asyncio.to_thread(self._save, _Saved(time.time(), ledger.report(boot_seconds())))
 
     async def _hear(self, senders: list[str]) -> dict[str, Report]:
@@ -142,10 +143,11 @@ class Alerts:
         await ask_all(senders, lambda name: self._ask(name, LEDGER, Report), take)
         return reports
 
-    async def _tell(self, ledger: Ledger) -> None:
+    async def _tell(self, ledger: Ledger, hosts: set[str]) -> None:
         news = ledger.news()
         space = self._settings().space.name
-        message = alert(news, ledger.open_faults(), space, self._name, time.time() - boot_seconds())
+        removed = {one.fault.host for one in news} - hosts - {""}
+        message = alert(news, ledger.open_faults(), space, self._name, time.time() - boot_seconds(), removed)
         ledger.begin_sending()
         is_sent = False
         try:
