@@ -5,7 +5,7 @@
 
 import msgpack
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from tests.fuzz.target import Target
@@ -89,8 +89,20 @@ def _body(kind):
 KINDS = st.sampled_from(list(Type))
 
 
+def _announced(note):
+    factory = [1, "", b"", 0, 0, 0, 0, None, 0, b"", "", 0, 0, 0, None, b"", note, None, None, 0, 0, False]
+    return Type.ANN, [0, 1, 1, False, factory, [], b""]
+
+
+def _agree(one, other):
+    """Compare two arrays of fields, of which either may leave out its last ones, as those have defaults."""
+    return all(map(_agree, one, other)) if isinstance(one, list) and isinstance(other, list) else one == other
+
+
 @pytest.mark.slow
 @settings(max_examples=1_000)
+@example(_announced(""))
+@example(_announced("\x1f"))
 @given(KINDS.flatmap(lambda kind: st.tuples(st.just(kind), _body(kind))))
 def test_codec_and_independent_reader_take_and_refuse_the_same(given_):
     kind, fields = given_
@@ -98,7 +110,7 @@ def test_codec_and_independent_reader_take_and_refuse_the_same(given_):
     ours, theirs = _ours(kind, body), _theirs(kind, body)
     assert (ours is None) == (theirs is None)
     if ours is not None and theirs is not None:
-        assert msgpack.unpackb(encode(ours))[: len(theirs)] == theirs
+        assert _agree(msgpack.unpackb(encode(ours)), theirs)
         assert decode(kind, encode(ours)) == ours
 
 

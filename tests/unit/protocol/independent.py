@@ -123,6 +123,7 @@ TARGET_ROW: list[Spec] = [
     ("shape", HOLD, "null"), INT32, INT32, INT32, INT8, INT32, AGE_OR_NULL, INT32, INT32, INT32,
 ]  # fmt: skip
 TARGET_ROW_REQUIRED = 31
+CONDITIONS_BYTES = 192
 FACTORY_ROW: list[Spec] = [
     VERSION, TEXT, INSTANCE, INT32, INT32, INT32, INT16, AGE_OR_NULL, INT16, DIGEST, TEXT, INT32, INT64,
     INT64, AGE_OR_NULL,
@@ -221,9 +222,13 @@ def _span(versions: list[int], factory: list[Any] | None, rows: list[list[Any]])
     _check(start <= end <= latest)
     _check(all(start < row[1] <= end for row in rows))
     texts = [(row[0], 63) for row in rows] + [(row[2][1], 253) for row in rows]
+    for hold in (row[31] for row in rows if len(row) > 31 and row[31]):
+        texts += [(hold[1], 253), (hold[4], 64)]
     if factory is not None:
         _check(start < factory[0] <= end)
-        texts += [(factory[1], 64), (factory[10], 64)]
+        texts += [(factory[1], 64), (factory[10], 64), *((note, 128) for note in factory[16:17])]
+        for conditions in filter(None, factory[17:18]):
+            texts.append(("".join(one[0] + one[1] for one in conditions), CONDITIONS_BYTES))
     _check(all(len(text.encode()) <= most and text.isprintable() for text, most in texts))
 
 
