@@ -218,9 +218,11 @@ def _zsh(home, line, more_setup=""):
     functions, told = home / "functions", home / "told"
     functions.mkdir(exist_ok=True)
     (functions / "_vacnet").write_text(_script("zsh"))
-    child, terminal = pty.fork()
-    if not child:
-        os.execvp("zsh", ["zsh", "-f", "-i"])  # noqa: S606 (the shell that the host has)
+    terminal, its_end = pty.openpty()
+    child = subprocess.Popen(
+        ["setsid", "--ctty", "zsh", "-f", "-i"], stdin=its_end, stdout=its_end, stderr=its_end
+    )
+    os.close(its_end)
     try:
         setup = (
             f"fpath=({functions} $fpath); autoload -Uz compinit && compinit -D",
@@ -233,7 +235,7 @@ def _zsh(home, line, more_setup=""):
         return told.read_text().split()[-1]
     finally:
         os.close(terminal)
-        os.waitpid(child, 0)
+        child.wait()
 
 
 def _until(done, terminal):
