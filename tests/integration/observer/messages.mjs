@@ -112,6 +112,7 @@ const jobs = shape([
   ["done_per_minute", orNil(u32)], ["failed_per_minute", orNil(u32)], ["failed_per_hour", orNil(u32)],
   ["is_whole_queue", flag], ["oldest_seconds", orNil(u32)],
   ["succeeded_per_minute", orNil(u32), null], ["is_estimated", flag, false],
+  ["unacked", orNil(u32), null], ["is_unacked_partial", flag, false],
 ]);
 
 const replaced = shape([
