@@ -96,7 +96,7 @@ def check(pipe: str, /, *, as_json: Annotated[bool, Parameter(name="--json")] = 
     source = PipeSource(
         prefix=PREFIX, vacuum_pipe_url=pipe, target_share=1.0, allow_machine_models=frozenset(Model)
     )
-    parsed = read_pipe(source, _fetch(pipe, settings), settings, shown_prefix="PREFIX")
+    parsed = read_pipe(source, fetch_pipe(pipe, settings), settings, shown_prefix="PREFIX")
     if parsed.error:
         raise CommandError(parsed.error, exit_code=Exit.BAD_SETTINGS)
     checked = _check_entries(parsed, settings)
@@ -135,7 +135,7 @@ def _settings_of_any_site() -> Settings:
     return settings
 
 
-def _fetch(pipe: str, settings: Settings) -> bytes:
+def fetch_pipe(pipe: str, settings: Settings) -> bytes:
     """Fetch the document in the same way as a factory."""
     from structlog.testing import capture_logs
 

@@ -60,7 +60,7 @@ gpus = 1
 [targets.guest]
 target_share = 1
 machine_model = "vm"
-root_image = "https://images.example.org/debian.qcow2"
+root_image = "/srv/debian.qcow2"
 
 [targets.unbuilt]
 target_share = 1

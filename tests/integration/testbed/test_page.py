@@ -32,7 +32,7 @@ app.conf.worker_disable_prefetch = True
 
 @app.task
 def order():
-    time.sleep(2)
+    time.sleep(2)  # the job itself, so that the backlog outlasts the rollout
     assert os.environ["VERSION"] == "1.4"
 """
 JOBS = "import tasks; [tasks.order.delay() for _ in range(1500)]"

@@ -5,9 +5,7 @@ It runs in a node, because only there do the settings' paths and the addresses o
 
 from __future__ import annotations
 
-import asyncio
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -15,15 +13,13 @@ from urllib.parse import urlsplit
 
 import msgspec
 from msgspec.structs import replace
-from structlog.testing import capture_logs
 
-from vacnet import __version__
+from vacnet.cli.pipe import fetch_pipe
 from vacnet.config.engines import DOCKER, PROCESS
 from vacnet.config.model import Target
 from vacnet.config.pipe import read_pipe
 from vacnet.config.site import PipeSource, Settings
 from vacnet.config.values import RefusedError
-from vacnet.fetch.fetcher import Fetcher
 from vacnet.host.load_config import load_config
 from vacnet.machines.environment import read_variables
 from vacnet.problems import ProblemError
@@ -66,24 +62,12 @@ def survey(directory: Path) -> Survey:
 def _needs_of_pipe(pipe: PipeSource, settings: Settings) -> Iterator[Needs]:
     needs = Needs(name=pipe.prefix, is_target=False, servers=(tuple(_web_address(pipe.vacuum_pipe_url)),))
     try:
-        parsed = read_pipe(pipe, asyncio.run(_fetch(pipe, settings)), settings)
+        parsed = read_pipe(pipe, fetch_pipe(pipe.vacuum_pipe_url, settings), settings)
     except ProblemError as error:
         yield replace(needs, obstacle=str(error.problem))
         return
     yield replace(needs, obstacle=str(parsed.error or ""))
     yield from (replace(_needs_of(target, settings), is_from_pipe=True) for target in parsed.targets)
-
-
-async def _fetch(pipe: PipeSource, settings: Settings) -> bytes:
-    with tempfile.TemporaryDirectory() as cache, capture_logs():
-        fetcher = Fetcher(settings.fetch, Path(cache), __version__)
-        try:
-            limit = settings.fetch.pipe_bytes_max
-            return (
-                await fetcher.get(pipe.vacuum_pipe_url, bytes_max=limit, cache_seconds=0, kind="pipes")
-            ).body
-        finally:
-            await fetcher.close()
 
 
 def _needs_of(target: Target, settings: Settings) -> Needs:

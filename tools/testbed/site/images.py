@@ -10,6 +10,8 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+from docker.utils import parse_repository_tag
+
 from tools.testbed.containers import docker
 from tools.testbed.node import Node, TestbedError
 from tools.testbed.testbed import Testbed
@@ -48,7 +50,8 @@ def load(bed: Testbed, nodes: Sequence[Node], images: Iterable[str]) -> None:
 
 def _with_tag(image: str) -> str:
     """Without a tag, `docker save` would copy all tags."""
-    return image if ":" in image.rpartition("/")[2] else f"{image}:latest"
+    repository, tag = parse_repository_tag(image)
+    return f"{repository}:{tag or 'latest'}"
 
 
 def _version_at(bed: Testbed, node: Node, image: str) -> str:
