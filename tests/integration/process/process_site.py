@@ -100,10 +100,12 @@ def busybox_image(root):
 def interpreter_for_nobody(root):
     """Return an interpreter that an ordinary user may run here, and that finds what the tests import."""
     packages = next(path for path in sys.path if path.endswith("site-packages"))
-    for python in (sys.executable, shutil.which(f"python3.{sys.version_info.minor}", path="/usr/bin")):
+    of_system = shutil.which(f"python3.{sys.version_info.minor}", path="/usr/bin")
+    # The environment's link may lead through a closed directory to a program in an open one.
+    for python in (sys.executable, os.path.realpath(sys.executable), of_system):
         words = ["env", f"PYTHONPATH={packages}", f"HOME={root}", "PYTHONDONTWRITEBYTECODE=1", str(python)]
         tried = subprocess.run(
-            [*words, "-c", "import pytest, structlog, msgspec"],
+            [*words, "-c", f"import pytest, structlog, msgspec; open({__file__!r}).close()"],
             user=NOBODY,
             group=NOBODY,
             capture_output=True,
@@ -111,7 +113,7 @@ def interpreter_for_nobody(root):
         )
         if tried.returncode == 0:
             return words
-    # Every Python here lies below a closed directory or lacks what the tests import.
+    # The checkout is closed to others, or every Python is, or lacks what the tests import.
     pytest.skip("no interpreter that an ordinary user may run here")
 
 
