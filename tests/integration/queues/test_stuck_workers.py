@@ -94,7 +94,7 @@ def test_only_deaf_and_frozen_workers_are_asked_to_leave(site):
 
     until(lambda: jobs["deaf"] <= set(apps["deaf"].ended()), 300, "the deaf worker's jobs have run")
     print(f"the jobs had run after {time.monotonic() - began:.0f} s")
-    assert "workers.replaced" in warnings(site)["deaf"]
+    site.wait(lambda: "workers.replaced" in warnings(site).get("deaf", ()), "health tells of the replacement")
     site.wait(
         lambda: "machines.not-leaving" in warnings(site).get("frozen", ()), "health names the frozen worker"
     )
