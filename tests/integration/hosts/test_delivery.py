@@ -20,9 +20,9 @@ def list_peers(host, peers):
     host.write(f"{CONFIG}/peers.toml", f"peers = {json.dumps([one.name for one in peers])}\n")
 
 
-def is_listed(peer, host):
+def is_listed(peer, host, as_what="configured"):
     peers = json.loads(host.shell("vacnet peers list --json"))["peers"]
-    return any(one["configured"] and one["name"] == peer.name for one in peers)
+    return any(one[as_what] and one["name"] == peer.name for one in peers)
 
 
 def start_site(site):
@@ -110,7 +110,8 @@ def test_a_host_that_returns_after_its_removal_gets_deliveries_only_after_a_push
         first, deliverer, retired = site.hosts
         start_and_push_without(site, retired)
         first.shell(f"vacnet peers remove {retired.name}")
-        until(lambda: retired.name not in deliverer.shell("vacnet factories"), SECONDS, "all have dropped it")
+        # A factory notes removals every two seconds, and this host can be back sooner.
+        until(lambda: is_listed(retired, deliverer, "removed"), SECONDS, "the deliverer has noted it")
         start_delivering(deliverer)
         switch_on([retired])
         until(lambda: drifting(retired), DELIVERY_SECONDS + SECONDS, "it has waited in vain", poll_seconds=5)
