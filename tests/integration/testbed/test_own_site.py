@@ -173,6 +173,9 @@ def test_targets_that_cannot_work_are_named_and_left_out_until_they_can(computer
 
     computer.do("docker tag vacnet-tiny:1 unbuilt:1 && testbed push --yes --allow-unstartable")
     assert target_names(computer) == {"unbuilt"}
+    computer.do("docker tag vacnet-tiny:1 by-hand:1 && testbed load by-hand:1")
+    computer.do("testbed exec 1 docker image inspect by-hand:1")
+    assert computer.run("testbed load never-built:1")[0] == 1
     computer.do("testbed restart 1 --empty && testbed exec 1 docker image inspect unbuilt:1")
 
 
@@ -204,15 +207,8 @@ def test_wrong_settings_are_reported_with_the_users_file_and_line_and_nothing_is
 
 def test_ctrl_c_during_up_leaves_nothing(computer):
     computer.write("site/conf.d/copy.toml", PROCESS)
-    words = [
-        computer.home / "bin/testbed",
-        "up",
-        "2",
-        "--from",
-        computer.home / "site",
-        "--reach",
-        "localhost:6379",
-    ]
+    command = ("env", "--default-signal", computer.home / "bin/testbed")  # background jobs ignore SIGINT
+    words = [*command, "up", "2", "--from", computer.home / "site", "--reach", "localhost:6379"]
     with subprocess.Popen(words, stdout=subprocess.DEVNULL) as up:
         until((directory_of(computer.name) / "node2/log/engine").exists, 120, "the second node begins")
         with marks_of(computer.name) as marks:
