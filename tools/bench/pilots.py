@@ -1,6 +1,6 @@
 """How soon a site notices that the real PanDA pilot has work, if nothing writes `job_started`.
 
-An older release does the same on a site of its own. Needs root. Each site has a network namespace of its own.
+Needs root. The site has a network namespace of its own.
 """
 
 from __future__ import annotations
@@ -10,17 +10,14 @@ import shutil
 import statistics
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from tests.integration.pilots.grid_site import PANDA_JOB_RUNS, GridSite, output_of
-from tests.releases import command_of
 from tools.bench.figure import Figure
 from tools.bench.programs import why_missing
 from tools.bench.table import BENCHES
-from tools.space.space import CHECKOUT, COMMAND
+from tools.space.space import CHECKOUT
 
-BASE = "81b232ff"
-"""Release 0.39.0, for which only a pilot's age shows that it works."""
 FACTORIES = 3
 PROCESSORS = 4
 EMPTY_PROBES = 2
@@ -34,25 +31,23 @@ JOB = CHECKOUT / "tests/integration/pilots/steady_job"
 
 
 def measure(_seconds: float) -> Iterator[Figure]:
-    """Run both sites at once. The older one runs a single job until the other is done, so two cores do."""
+    """Watch a site from its first probe until all its jobs run."""
     if problem := "; ".join(filter(None, map(why_missing, BENCHES["pilots"]))):
         sys.stderr.write(f"pilots is left out: {problem}\n")
         return
-    with GridSite(FACTORIES, PROCESSORS) as old_site:
-        old = Trial(old_site, command_of(BASE, old_site.directory))
-        with GridSite(FACTORIES, PROCESSORS) as new_site:
-            new = Trial(new_site, COMMAND)
-            _watch(new, old)
-            yield from new.figures("pilots", GOAL_SECONDS)
-        _watch(old)
-        yield from old.figures(f"pilots with {BASE}", None)
+    with GridSite(FACTORIES, PROCESSORS) as site:
+        trial = Trial(site)
+        while not trial.is_over:
+            trial.look()
+            time.sleep(POLL_SECONDS)  # polls: the site does not announce that a job has started
+        yield from trial.figures()
 
 
 class Trial:
     """A site that gets its jobs after some probes have found none. Times are in Unix seconds."""
 
-    def __init__(self, site: GridSite, command: Sequence[str]) -> None:
-        """Start the factories with a command."""
+    def __init__(self, site: GridSite) -> None:
+        """Start the factories."""
         self._site = site
         self._submitted_at = math.inf
         self._job_starts: dict[str, float] = {}
@@ -62,7 +57,7 @@ class Trial:
             example = site.panda_example(factory.number)
             example.remove("proof", "backoff_seconds")
             example.edit_wrapper(': >"$JOBOUTPUTS/job_started"', ":")
-        site.run(command)
+        site.run()
 
     @property
     def is_over(self) -> bool:
@@ -81,26 +76,18 @@ class Trial:
                 if len(self._job_starts) == JOBS:
                     self._ends_at = now + AFTER_SECONDS
 
-    def figures(self, name: str, goal: float | None) -> Iterator[Figure]:
+    def figures(self) -> Iterator[Figure]:
         """Yield the results. If some jobs never ran, the time until the last is infinite."""
         if not self._job_starts or self._site.panda.reports:
-            raise OSError(f"{name}: no job has run, or one has failed; codes: {self._site.codes()}")
+            raise OSError(f"no job has run, or one has failed; codes: {self._site.codes()}")
         first, *others = sorted(self._job_starts.values())
         machines = [one for one in self._site.machines() if one.created >= self._submitted_at]
         working = [one for one in machines if one.uuid in self._job_starts]
-        yield Figure(f"{name}: until the first job runs", first - self._submitted_at, "s")
+        yield Figure("pilots: until the first job runs", first - self._submitted_at, "s")
         last = others[-1] - first if len(self._job_starts) == JOBS else math.inf
         how = "each: " + ", ".join(f"{start - first:.0f}" for start in others)
-        yield Figure(f"{name}: from the first job to the sixth", last, "s", goal, how)
+        yield Figure("pilots: from the first job to the sixth", last, "s", GOAL_SECONDS, how)
         how = f"from the submission until {AFTER_SECONDS} s after the sixth job's start"
-        yield Figure(f"{name}: pilots that found no job", len(machines) - len(working), "", None, how)
+        yield Figure("pilots: pilots that found no job", len(machines) - len(working), "", None, how)
         use = statistics.median(one.cpu_efficiency or 0.0 for one in working)
-        yield Figure(f"{name}: CPU use of a pilot with its job", use, "cores", None, "median, over its life")
-
-
-def _watch(trial: Trial, *beside: Trial) -> None:
-    """Look after some trials until the first of them is over."""
-    while not trial.is_over:
-        for one in (trial, *beside):
-            one.look()
-        time.sleep(POLL_SECONDS)  # polls both sites: neither announces that a job has started
+        yield Figure("pilots: CPU use of a pilot with its job", use, "cores", None, "median, over its life")
