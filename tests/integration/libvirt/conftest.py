@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import subprocess
 import tempfile
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import pytest
 from tests.engines.libvirtd import Libvirt
 from tests.engines.network_of import network_of
 from tests.engines.probe import probe_libvirt
-from tests.integration.libvirt.uplink import connected
+from tests.integration.libvirt.uplink import SERVER_IPV4, connected
 from tests.integration.libvirt.vm_site import Site
 from tests.left_out import leave_out
 
@@ -50,6 +51,14 @@ def inside(libvirt):
 def uplink(inside):
     with connected() as made:
         yield made
+
+
+@pytest.fixture
+def server_address(inside):
+    """Let machines reach the test's own servers at `SERVER_IPV4`, which later tests need for their uplink."""
+    subprocess.run(["ip", "address", "add", SERVER_IPV4, "dev", "lo"], check=True)
+    yield
+    subprocess.run(["ip", "address", "delete", f"{SERVER_IPV4}/32", "dev", "lo"], check=True)
 
 
 @pytest.fixture

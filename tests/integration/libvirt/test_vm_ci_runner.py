@@ -11,6 +11,7 @@ from tests.guest.cloud import cloud_image
 from tests.integration.ci_runner.example import Example
 from tests.integration.ci_runner.gitea_server import Gitea
 from tests.integration.examples.site import Site
+from tests.integration.libvirt.uplink import SERVER_IPV4
 from tools.waiting import until
 
 pytestmark = [
@@ -22,8 +23,7 @@ pytestmark = [
 ]
 
 PATIENCE_SECONDS = 1800.0
-ADDRESS = "192.0.2.1"
-FILES = f"http://{ADDRESS}:8000"
+FILES = f"http://{SERVER_IPV4}:8000"
 MAKE_PACKAGE = """
 mkdir -p tool/DEBIAN tool/usr/bin
 printf '%s: %s\\n' Package tool Version 1 Architecture all Maintainer - Description - >tool/DEBIAN/control
@@ -53,8 +53,7 @@ def image():
 
 
 @pytest.fixture
-def site(image, inside):
-    subprocess.run(["ip", "address", "replace", f"{ADDRESS}/32", "dev", "lo"], check=True)
+def site(image, server_address):
     with Site() as made:
         shutil.copy(image, made.directory / "debian.qcow2").chmod(0o644)
         yield made
@@ -64,7 +63,7 @@ def site(image, inside):
 
 @pytest.fixture
 def gitea(site):
-    return Gitea(site, ADDRESS)
+    return Gitea(site, SERVER_IPV4)
 
 
 def _start(site, gitea, libvirt, packages):

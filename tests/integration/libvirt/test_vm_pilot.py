@@ -2,7 +2,6 @@
 
 import http.server
 import shutil
-import subprocess
 import threading
 import time
 
@@ -10,6 +9,7 @@ import pytest
 
 from tests.guest.cloud import cloud_image
 from tests.integration.examples.site import Site
+from tests.integration.libvirt.uplink import SERVER_IPV4
 from tools.waiting import until
 
 pytestmark = [
@@ -23,7 +23,6 @@ PATIENCE_SECONDS = 1500.0
 PROCESSORS = 4
 EMPTY_PILOTS = 2
 RECOGNISED_SECONDS = 120
-ADDRESS = "192.0.2.1"
 USER_DATA = """#cloud-config
 ssh_genkeytypes: [ed25519]  # an emulated processor takes a minute for an RSA key
 runcmd:
@@ -74,9 +73,8 @@ def image():
 
 
 @pytest.fixture
-def queue(image, inside):
-    subprocess.run(["ip", "address", "replace", f"{ADDRESS}/32", "dev", "lo"], check=True)
-    with Queue((ADDRESS, 0), _Handler) as server:
+def queue(image, server_address):
+    with Queue((SERVER_IPV4, 0), _Handler) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         yield server
@@ -88,7 +86,7 @@ def queue(image, inside):
 def site(image, queue, libvirt):
     with Site() as made:
         shutil.copy(image, made.directory / "debian.qcow2").chmod(0o644)
-        user_data = USER_DATA.format(queue=f"http://{ADDRESS}:{queue.server_port}")
+        user_data = USER_DATA.format(queue=f"http://{SERVER_IPV4}:{queue.server_port}")
         (made.directory / "user_data").write_text(user_data)
         made.start(SETTINGS.format(directory=made.directory, uri=libvirt.uri), processors=PROCESSORS)
         yield made
