@@ -89,7 +89,8 @@ test-lowest: ## the quick tests with the lowest versions of libraries that pypro
 
 test-newcomer: ## the README's first commands, on a new Debian without engines, as an ordinary user (needs root)
 	@tools/bootstrap dev
-	@$(PYTHON_BIN) -m tests.newcomer $(if $(CONDA_PYTHON),--conda "$(CONDA_PYTHON)")
+	@$(PYTHON_BIN) -m tests.newcomer $(if $(CONDA_PYTHON),--conda "$(CONDA_PYTHON)") \
+		$(if $(filter-out tests,$(TESTS)),--tests "$(TESTS)")
 
 wording: ## record what vacnet says in tests/wording/ again; read the difference before you commit it
 	@tools/bootstrap dev

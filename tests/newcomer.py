@@ -48,6 +48,7 @@ def main(words: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("commit", nargs="?", default="HEAD")
     parser.add_argument("--conda", metavar="PACKAGE", help="python for the newest, or python=3.14")
+    parser.add_argument("--tests", help="let `make test` run only these")
     options = parser.parse_args(words)
     if os.geteuid() != 0:
         sys.stderr.write("newcomer: building a new Debian takes root\n")
@@ -62,6 +63,8 @@ def main(words: Sequence[str]) -> int:
             sys.stderr.write(f"newcomer: {problem}\n")
             return 2
         commands = first_commands((clone / "README.md").read_text(encoding="utf-8"))
+        if options.tests:
+            commands[commands.index("make test")] += f" TESTS={shlex.quote(options.tests)}"
         failed = [command for command in commands if not _succeeds(root, command)]
     for command in failed:
         sys.stderr.write(f"newcomer: `{command}` failed\n")
