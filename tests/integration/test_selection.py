@@ -11,7 +11,7 @@ import pytest
 from tests.parts import PARTS
 from tests.unit.test_changes import commit_all
 
-pytestmark = pytest.mark.medium
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 HEAD = """

@@ -34,7 +34,7 @@ def test_every_host_sees_that_machines_fail_wherever_they_are_tried(hosts, code)
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("hosts", [1, HOSTS])
+@pytest.mark.parametrize("hosts", [1, pytest.param(HOSTS, marks=pytest.mark.slow)])
 def test_an_empty_queue_is_never_called_so(hosts):
     def course(host, now, _rng):
         broken = host.startswith("factory0.") and hosts > 1

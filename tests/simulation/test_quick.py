@@ -59,7 +59,7 @@ def test_parts_and_idle_processors_are_those_of_the_full_simulation(change):
     assert_alike(SMALL, "factories.fast.benchmark.HEPscore23 = 1", change)
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 def test_after_a_power_cut_parts_are_alike_on_average():
     """From seed to seed, a part on this site varies by 0.025."""
     change = "factories.fast.down_hours = [[0.2, 0.5]]"

@@ -49,7 +49,7 @@ def _plenty():
 
 @pytest.mark.medium
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.parametrize("factories", [1, 3, 10])
+@pytest.mark.parametrize("factories", [1, 3, pytest.param(10, marks=pytest.mark.slow)])
 def test_a_machine_that_ends_is_replaced_within_two_seconds_where_tickets_allow_it(factories, seed):
     room = Room()
     run(

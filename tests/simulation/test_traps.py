@@ -7,7 +7,7 @@ from tests.simulation.traps import EXEMPT, SITE, SITES, Comparison, Cost, compar
 from vacnet.agent.members import RULE_VERSION
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 def test_a_long_benchmark_without_work_does_not_fill_the_hosts():
     assert compare("long-benchmark/no-work", [0]).missed == []
 

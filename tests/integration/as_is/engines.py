@@ -17,6 +17,10 @@ CONTAINERD_STORE = pytest.param(
 ALL = (PLAIN, BWRAP, APPTAINER, DOCKER, PODMAN)
 
 
+def slow(engine):
+    return pytest.param(*engine.values, marks=[*engine.marks, pytest.mark.slow])
+
+
 def only_on(*engines):
     return pytest.mark.parametrize("site", engines, indirect=True)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.engines import podman
-from tests.integration.as_is.engines import APPTAINER, BWRAP, DOCKER, PLAIN, PODMAN, only_on
+from tests.integration.as_is.engines import ALL, APPTAINER, BWRAP, DOCKER, PLAIN, PODMAN, only_on, slow
 from tests.integration.as_is.exec_host import PIPES, SECONDS, Host
 from tests.integration.as_is.test_commands import image_with_dockerfile
 from tests.integration.docker.tiny_registry import NAME, Registry
@@ -22,6 +22,12 @@ from tests.integration.process.process_site import token, with_argument
 from tests.leftovers import processes_that_mention
 from tools.waiting import until
 from vacnet.exits import Exit
+
+
+@pytest.fixture(params=[PLAIN, slow(BWRAP), slow(APPTAINER), DOCKER, PODMAN])
+def site(site):
+    """Each test takes seconds, so CI runs most of them only as plain processes and in Docker."""
+    return site
 
 
 @pytest.fixture
@@ -58,6 +64,7 @@ def _output_of_a_worker(host):
     return outputs()[0]
 
 
+@only_on(*ALL)
 def test_the_command_sees_what_a_worker_of_a_factory_sees(host, site):
     (site.root / "data").mkdir()
     (site.root / "data" / "given").touch()

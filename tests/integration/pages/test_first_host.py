@@ -38,7 +38,7 @@ def test_a_first_host_is_set_up_as_the_pages_say(make_site: MakeSite) -> None:
     assert "200 said hello" in _set_up(make_site())
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 def test_a_first_host_is_set_up_by_an_ordinary_user_too(make_site: MakeSite, home: Path) -> None:
     if os.geteuid() != 0:
         # Only root can become somebody else, and the same page was just run by one who is not root.

@@ -152,7 +152,7 @@ def test_every_setting_and_fact_of_a_host_is_drawn():
     assert set(HostFacts.__struct_fields__) - ONLY_FOR_GOSSIP == facts
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", ["5902", "25"])
 def test_a_seed_gives_the_same_storm_in_every_process(seed):
     words = [sys.executable, *COMMAND.split()[1:], seed, "--trace"]
