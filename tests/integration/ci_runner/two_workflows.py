@@ -32,7 +32,7 @@ from tools import waiting
 
 SOURCES = ("tests/engines", "tests/integration/ci_runner", "tools/waiting.py")
 """What this program imports from the checkout."""
-PATIENCE_SECONDS = 1500.0
+PATIENCE_SECONDS = 2400.0
 """Enough for an emulated processor."""
 ADDRESS = "192.0.2.1"
 """Of the servers, because machines cannot reach the host's loopback."""
@@ -151,7 +151,9 @@ def _edit(file: Path, changes: dict[str, str]) -> None:
 
 
 def until(condition: Callable[[], object], what: str, seconds: float = PATIENCE_SECONDS) -> None:
+    began = time.monotonic()
     waiting.until(condition, seconds, what, poll_seconds=1)
+    print(f"waited {time.monotonic() - began:.0f} s until {what}")
 
 
 def _of_processes(name: str) -> dict[int, str]:

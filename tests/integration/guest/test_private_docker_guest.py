@@ -21,7 +21,8 @@ pytestmark = [
 ]
 
 PATIENCE_SECONDS = 900.0
-WORKFLOWS_SECONDS = 3000.0
+WORKFLOWS_SECONDS = 3 * two_workflows.PATIENCE_SECONDS
+"""Long enough for the script to give up first, and say what it has waited for."""
 HOST_FILES = {
     "/etc/vacnet/conf.d/host.toml": """
 [factory]
@@ -116,4 +117,4 @@ def test_two_workflows_use_one_port_build_images_and_leave_nothing(tmp_path, rec
         answer = guest.run(command, seconds=WORKFLOWS_SECONDS)
         logs = f"tail -n 40 {MACHINES}/*/*.log; journalctl -u vacnet -n 30"
         assert answer.code == 0, answer.output + guest.run(logs).output
-    record_property("told", f"two workflows on cgroup v2: {'; '.join(answer.output.splitlines()[-2:])}")
+    record_property("told", f"two workflows on cgroup v2: {'; '.join(answer.output.splitlines())}")
