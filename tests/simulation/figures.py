@@ -131,18 +131,17 @@ def healing_seconds(factories=100, cut_seconds=120.0):
     return space.clock.now - began
 
 
-def power_cut_seconds(factories, remembered=SAVED_MEMBERS_MAX):
+def power_cut_seconds(factories):
     """Start all factories of a space within seconds, and return how long after the last one all agree.
 
-    Each remembers so many others, as its record does, and lists one in its peers file. A thousand take most
-    of an hour of computing.
+    Each remembers some others, as its record does, and lists one in its peers file.
     """
     space = Storm(Plan(1, factories, frozenset()), (), TARGETS)
     rng, last = space.plan.rng("boots"), 0.0
     met = tuple(MetMember(node.name, node.address) for node in space.nodes)
     for node in space.nodes:
         others = [member for member in met if member.name != node.name]
-        node.disk.members = tuple(rng.sample(others, min(remembered, len(others))))
+        node.disk.members = tuple(rng.sample(others, min(SAVED_MEMBERS_MAX, len(others))))
         boots_at = rng.uniform(0.0, BOOT_SECONDS)
         last = max(last, boots_at)
         space.clock.after(boots_at, node.boot)
