@@ -32,7 +32,7 @@ from tools import waiting
 
 SOURCES = ("tests/engines", "tests/integration/ci_runner", "tools/waiting.py")
 """What this program imports from the checkout."""
-PATIENCE_SECONDS = 2400.0
+PATIENCE_SECONDS = 1500.0
 """Enough for an emulated processor."""
 ADDRESS = "192.0.2.1"
 """Of the servers, because machines cannot reach the host's loopback."""
