@@ -101,14 +101,17 @@ class MachineWorker:
         """Whether the machine has ended and no event is waiting."""
         return self.machine.state is State.ENDED and self._mailbox.empty()
 
+    @property
+    def _is_idle(self) -> bool:
+        return self._current is None and self._mailbox.empty() and not self._next_pending
+
     def post(self, event: MachineEvent) -> None:
         """Put an event into the mailbox, unless the worker is idle and the event would have no effect.
 
         Each poll of an engine reports every machine, and for most of them nothing has changed.
         """
         self.machine.end_seen |= event.kind in _ENDS
-        idle = self._current is None and self._mailbox.empty() and not self._next_pending
-        if not idle or transition(self.machine.state, event.kind) is not None:
+        if not self._is_idle or transition(self.machine.state, event.kind) is not None:
             self._mailbox.put_nowait(event)
 
     # --- the task -----------------------------------------------------------------------------
@@ -226,7 +229,7 @@ class MachineWorker:
         if unwritten and self._mailbox.empty() and now >= self._write_deadline_at:
             self._write_deadline_at = now + DEADLINE_RETRY_SECONDS
             self.post(MachineEvent(kind=Event.LOWERED, deadline_at=self._announced_deadline))
-        if machine.leave_reason and not machine.engine_asked and self._mailbox.empty():
+        if machine.leave_reason and not machine.engine_asked and self._is_idle:
             self.post(MachineEvent(kind=Event.LEAVE))
         if context.stop_all_reason:  # it was still starting when all machines were stopped
             self.stop(context.stop_all_reason)

@@ -1,5 +1,6 @@
 """Long-running workers: when the engine is told to signal them, what may kill them, and how they end."""
 
+import asyncio
 import math
 
 import pytest
@@ -35,6 +36,19 @@ async def test_a_request_before_the_start_is_kept_also_by_the_next_factory(harne
         outcome = (await harness.ended()).outcome
     assert (outcome.kind, outcome.message.code, harness.engine.stops) == ("ok", 200, [])
     assert ASK.reason in outcome.message.text
+
+
+async def test_an_engine_that_is_slow_to_answer_is_told_once(harness):
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager, target=STAYING)
+        harness.engine.gate = asyncio.Event()
+        manager.ask_to_leave(ASK)
+        await eventually(lambda: harness.engine.asked)
+        await manager.check()
+        harness.engine.gate.set()
+        harness.engine.end(machine_id)
+        await harness.ended()
+    assert harness.engine.asked == [machine_id]
 
 
 async def test_an_engine_that_was_away_is_told_later(harness):

@@ -46,7 +46,7 @@ class ToyEngine:
     on_start: Callable[[str], None] = lambda _: None
     wall: float = 1000.0
     gate: asyncio.Event | None = None
-    """When set, a start waits for it."""
+    """When set, a start waits for it, and so does the answer to a request to leave."""
     _listeners: list[asyncio.Queue[str]] = field(default_factory=list)
 
     def end(self, machine_id, *, message="", **changes):
@@ -130,6 +130,8 @@ class ToyRuntime:
         await asyncio.sleep(0)
         self._answer()
         self.engine.asked.append(machine_id)
+        if self.engine.gate is not None:
+            await self.engine.gate.wait()
 
     def cancel_start(self, machine_id):
         pass
