@@ -81,7 +81,7 @@ class Host:
         with (self.directory / f"{port}.log").open("ab") as log:
             server = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **options)
         self.cleanup.enter_context(server)
-        self.cleanup.callback(server.terminate)
+        self.cleanup.callback(server.kill)  # after SIGTERM, Gitea may never exit
 
         def listens() -> bool:
             assert server.poll() is None, (self.directory / f"{port}.log").read_text()
@@ -242,7 +242,10 @@ def play(host: Host, *, slow_gitea: bool) -> None:
         seen = [line.partition("| SAW ")[2] for line in log.splitlines() if "| SAW " in line]
         assert seen == [f"{what} {name}" for what in ("container", "service", "port", "image")], log
     assert gitea.count("success") == len(NAMES)
-    assert [one["message"][:3] for one in host.machines()] == ["200"] * len(NAMES)
+    codes = [one["message"][:3] for one in host.machines()]
+    if slow_gitea:  # while counting the jobs times out, machines probe for work
+        codes = [code for code in codes if code != "300"]
+    assert codes == ["200"] * len(NAMES)
 
     until(lambda: not any((host.directory / "numbers").iterdir()), "the epilogs have run")
     assert gitea.registrations() == 0
