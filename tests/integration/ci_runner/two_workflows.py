@@ -74,6 +74,11 @@ class Host:
     def ask(self, *words: str | Path) -> Any:
         return json.loads(subprocess.check_output([self.vacnet, *words, "--config", self.config, "--json"]))
 
+    def has_logged(self, event: str) -> bool:
+        return bool(
+            subprocess.check_output([self.vacnet, "events", event, "--config", self.config, "--json"])
+        )
+
     def machines(self) -> list[dict[str, Any]]:
         return self.ask("machines", "--ended", "100")["machines"]
 
@@ -243,7 +248,7 @@ def play(host: Host, *, slow_gitea: bool) -> None:
         assert seen == [f"{what} {name}" for what in ("container", "service", "port", "image")], log
     assert gitea.count("success") == len(NAMES)
     codes = [one["message"][:3] for one in host.machines()]
-    if slow_gitea:  # while counting the jobs times out, machines probe for work
+    if slow_gitea and host.has_logged("queues.bad"):  # without a count, machines probe for work
         codes = [code for code in codes if code != "300"]
     assert codes == ["200"] * len(NAMES)
 

@@ -21,8 +21,7 @@ pytestmark = [
 ]
 
 PATIENCE_SECONDS = 900.0
-WORKFLOWS_SECONDS = 3 * two_workflows.PATIENCE_SECONDS
-"""Long enough for the script to give up first, and say what it has waited for."""
+WORKFLOWS_SECONDS = 3000.0
 HOST_FILES = {
     "/etc/vacnet/conf.d/host.toml": """
 [factory]
